@@ -58,6 +58,13 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} sees several primaries in one pool; see `evenkeel status`."
 
+      - alert: EvenkeelRouterConflict
+        expr: evenkeel_problems{kind="router-conflict"} > 0
+        for: 1m
+        labels: { severity: critical }
+        annotations:
+          summary: "{{ $labels.instance }} and another machine claim the same virtual address; see `evenkeel status`."
+
       - alert: EvenkeelNodeDown
         expr: evenkeel_problems{kind="node-down"} > 0
         for: 1m

@@ -106,6 +106,18 @@ tests:
           - exp_labels: { severity: critical, instance: a, kind: several-primaries }
             exp_annotations: { summary: "a sees several primaries in one pool; see `evenkeel status`." }
 
+  - name: two machines keep one virtual address
+    interval: 1m
+    input_series:
+      - { series: 'evenkeel_problems{instance="a", kind="router-conflict"}', values: '1 0 1 1' }
+    alert_rule_test:
+      - { alertname: EvenkeelRouterConflict, eval_time: 1m, exp_alerts: [] }
+      - alertname: EvenkeelRouterConflict
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: { severity: critical, instance: a, kind: router-conflict }
+            exp_annotations: { summary: "a and another machine claim the same virtual address; see `evenkeel status`." }
+
   - name: a node restarts, and then stays away
     interval: 1m
     input_series:

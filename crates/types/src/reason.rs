@@ -287,7 +287,7 @@ reasons! {
     Recovered "recovered" [500] "The target works again; it had stayed in use while failing in real traffic.";
     PeerSilent "peer-silent" [500] "The node that held a virtual router's addresses stopped advertising, or left.";
     PeerPreferred "peer-preferred" [500] "A node with a higher priority has a virtual router's addresses.";
-    Unfit "unfit" [500] "This node cannot serve the clients of a virtual router: a pool lacks targets, a worker is stalled, the check fails, or the node receives nothing.";
+    Unfit "unfit" [500] "This node cannot serve the clients of a virtual router: a pool lacks targets, a worker is stalled, the check fails, or the node receives nothing or no clients.";
     InterfaceDown "interface-down" [500] "The network interface of a virtual router is down, or has no carrier.";
     GivenUp "given-up" [500] "An operator made this node give up a virtual router's addresses.";
     NodeDrained "node-drained" [500] "An operator is draining a node: its agents move to other nodes.";

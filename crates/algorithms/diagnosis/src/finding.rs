@@ -174,6 +174,10 @@ fn general_fix(kind: ProblemKind) -> Option<&'static str> {
              service's memory limit."
         }
         Kind::RouterFault => "Remove the cause; `evenkeel status vrrp` shows the router's state.",
+        Kind::RouterConflict => {
+            "Let both firewalls admit IP protocol 112, and compare `version`, `router_id` and \
+             `unicast_peers` on both machines."
+        }
         Kind::ReloadRejected => "Correct the file until `evenkeel check` passes, and reload.",
         Kind::FleetFailing => "Run `evenkeel fleet status`, and check the store and that node.",
         Kind::NodeDiffers => "Give both nodes the same configuration, deployments and drains.",

@@ -91,6 +91,7 @@ pub(crate) async fn run_probe(spec: &TargetProbeSpec, dialer: &WorkerDialer) -> 
 
         let error = reason.zip(detail).map(|(reason, what)| ErrorDetail { reason, what });
         for live in spec.lives() {
+            live.set_failed_probe(reason.is_some());
             live.set_full(is_full);
             live.set_slow(is_slow && reason == Some(Reason::ProbeTimeout));
 

@@ -39,7 +39,7 @@ pub enum Topic {
     Purges = 5,
     /// Which notifications have been sent.
     Notifications = 6,
-    /// The primaries in use, and the generated secret.
+    /// The primaries in use, the generated secret, and the virtual addresses that a node has.
     Choices = 7,
 }
 

@@ -1,16 +1,22 @@
 //! Nodes agree on the primary of each pool and on the generated secret, so that a failover between
 //! them changes neither. Each node sends its choices whenever they change, and adopts those that prevail.
+//! The same messages list the virtual addresses that a node has; see `virtual_addresses`.
 
-use std::collections::BTreeMap;
+mod virtual_addresses;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_net::task::spawn_in;
 use evenkeel_peer_channel::{PeerChannel, PeerStream, Topic};
-use evenkeel_state::{GeneratedSecret, PrimaryChoice, Registry, unix_time};
+use evenkeel_state::{GeneratedSecret, PrimaryChoice, Registry, unix_time, uptime};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+
+use self::virtual_addresses::{CHECK_INTERVAL, Overlap};
 
 const VERSION: u32 = 1;
 /// Snapshots can follow each other much faster than choices change.
@@ -21,6 +27,7 @@ struct Choices {
     secret: GeneratedSecret,
     /// By the name of the pool.
     primaries: BTreeMap<String, PrimaryChoice>,
+    virtual_addresses: BTreeSet<IpAddr>,
 }
 
 /// Clocks differ, so the times of primaries travel as ages in seconds. The time of the secret only
@@ -31,6 +38,7 @@ struct Message {
     secret: String,
     secret_created: i64,
     primaries: BTreeMap<String, Primary>,
+    virtual_addresses: BTreeSet<IpAddr>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -67,24 +75,38 @@ async fn follow_own(registry: &Registry, own: &watch::Sender<Choices>) {
         let choices = Choices::of(registry);
         own.send_if_modified(|last| std::mem::replace(last, choices) != *last);
         tokio::time::sleep(MIN_INTERVAL).await;
-        if snapshots.changed().await.is_err() {
-            return;
+
+        // The role of a virtual router changes without a snapshot.
+        let has_routers = !registry.snapshot().config.routers.is_empty();
+        tokio::select! {
+            changed = snapshots.changed() => if changed.is_err() { return },
+            () = tokio::time::sleep(CHECK_INTERVAL), if has_routers => {}
         }
     }
 }
 
 async fn exchange(registry: Arc<Registry>, stream: PeerStream, own: watch::Receiver<Choices>) {
+    let overlap = Overlap::new(stream.peer.name);
     tokio::select! {
-        () = send_changes(own.clone(), stream.sender) => {}
-        () = receive_changes(&registry, own, stream.receiver) => {}
+        () = send_changes(own.clone(), &overlap, stream.sender) => {}
+        () = receive_changes(&registry, own, &overlap, stream.receiver) => {}
     }
 }
 
-async fn send_changes(mut own: watch::Receiver<Choices>, sender: mpsc::Sender<Vec<u8>>) {
+async fn send_changes(
+    mut own: watch::Receiver<Choices>,
+    overlap: &Overlap,
+    sender: mpsc::Sender<Vec<u8>>,
+) {
     loop {
-        let message = own.borrow_and_update().encode(unix_time());
-        if sender.send(message).await.is_err() || own.changed().await.is_err() {
+        let choices = own.borrow_and_update().clone();
+        if sender.send(choices.encode(unix_time())).await.is_err() {
             return;
+        }
+
+        tokio::select! {
+            changed = own.changed() => if changed.is_err() { return },
+            () = overlap.needs_confirmation(&choices.virtual_addresses) => {}
         }
     }
 }
@@ -93,6 +115,7 @@ async fn send_changes(mut own: watch::Receiver<Choices>, sender: mpsc::Sender<Ve
 async fn receive_changes(
     registry: &Registry,
     own: watch::Receiver<Choices>,
+    overlap: &Overlap,
     mut receiver: mpsc::Receiver<Vec<u8>>,
 ) {
     let mut snapshots = registry.subscribe();
@@ -101,9 +124,8 @@ async fn receive_changes(
         tokio::select! {
             message = receiver.recv() => {
                 theirs = message.and_then(|message| Choices::decode(&message, unix_time()));
-                if theirs.is_none() {
-                    return;
-                }
+                let Some(theirs) = &theirs else { return };
+                overlap.handle_claim(registry, &theirs.virtual_addresses, uptime());
             }
             // The peer's primary may become usable here only later.
             Ok(()) = snapshots.changed() => tokio::time::sleep(MIN_INTERVAL).await,
@@ -122,6 +144,7 @@ impl Choices {
         Self {
             secret: registry.snapshot().secret.clone(),
             primaries: registry.orders().primaries(),
+            virtual_addresses: virtual_addresses::held(registry),
         }
     }
 
@@ -163,6 +186,7 @@ impl Choices {
             secret: self.secret.key.reveal(),
             secret_created: self.secret.created,
             primaries: self.primaries.iter().filter_map(primary).collect(),
+            virtual_addresses: self.virtual_addresses.clone(),
         };
         // Serializing text and numbers cannot fail.
         serde_json::to_vec(&message).unwrap_or_default()
@@ -184,6 +208,7 @@ impl Choices {
         };
         let secret =
             GeneratedSecret { key: message.secret.parse().ok()?, created: message.secret_created };
-        Some(Self { secret, primaries: message.primaries.into_iter().map(choice).collect() })
+        let primaries = message.primaries.into_iter().map(choice).collect();
+        Some(Self { secret, primaries, virtual_addresses: message.virtual_addresses })
     }
 }

@@ -1,7 +1,8 @@
 //! What the nodes of a pair or a cluster tell each other over the peer channel.
 //!
 //! Owns: one topic in each module: entries of affinity tables, rate limits and bans, digests of the
-//! configuration, purges of the cache, and the choices of primaries and of the generated secret.
+//! configuration, purges of the cache, and the choices of primaries, of the generated secret and of
+//! the nodes with virtual addresses.
 //!
 //! Does not know: how nodes find each other, or the proxies.
 

@@ -31,6 +31,13 @@ pub(crate) enum Version {
     V3,
 }
 
+impl Version {
+    /// The version that a message most likely has.
+    pub(crate) fn of(message: &[u8]) -> Self {
+        if message.first().is_some_and(|kind| kind >> 4 == 2) { Self::V2 } else { Self::V3 }
+    }
+}
+
 /// What the checksum of a version 3 message over IPv4 covers. RFC 5798 could be read both ways;
 /// keepalived and FRR read it one way, most others and RFC 9568 the other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,10 +82,7 @@ impl Advertisement {
         }
         out.extend([0, 0]);
         for address in self.addresses.iter().take(usize::from(count)) {
-            match address {
-                IpAddr::V4(address) => out.extend(address.octets()),
-                IpAddr::V6(address) => out.extend(address.octets()),
-            }
+            push_address(&mut out, *address);
         }
         if self.version == Version::V2 {
             out.extend([0; AUTHENTICATION_BYTES]);
@@ -139,13 +143,20 @@ pub(crate) fn has_password(bytes: &[u8]) -> bool {
     matches!(bytes, [kind, _, _, _, 1..=u8::MAX, ..] if kind >> 4 == 2)
 }
 
-/// The virtual router of the message behind an authentication header, if it is one of VRRP.
-pub(crate) fn router_behind_ah(bytes: &[u8]) -> Option<u8> {
+/// The message behind an authentication header, if it is one of VRRP.
+pub(crate) fn behind_ah(bytes: &[u8]) -> Option<&[u8]> {
     let [PROTOCOL, words, ..] = bytes else { return None };
-    bytes.get((usize::from(*words) + 2) * 4 + 1).copied()
+    bytes.get((usize::from(*words) + 2) * 4..)
 }
 
-fn address(bytes: &[u8]) -> Option<IpAddr> {
+pub(crate) fn push_address(out: &mut Vec<u8>, address: IpAddr) {
+    match address {
+        IpAddr::V4(address) => out.extend(address.octets()),
+        IpAddr::V6(address) => out.extend(address.octets()),
+    }
+}
+
+pub(crate) fn address(bytes: &[u8]) -> Option<IpAddr> {
     if let Ok(octets) = <[u8; 4]>::try_from(bytes) {
         return Some(Ipv4Addr::from(octets).into());
     }
@@ -224,9 +235,9 @@ mod tests {
         assert!(!has_password(&slow.encode(FROM, TO, ChecksumScope::Message)));
 
         let wrapped = |protocol| [&[protocol, 4][..], &[0; 22], &message].concat();
-        assert_eq!(router_behind_ah(&wrapped(PROTOCOL)), Some(51));
-        assert_eq!(router_behind_ah(&wrapped(PROTOCOL)[..24]), None);
-        assert_eq!(router_behind_ah(&wrapped(6)), None);
+        assert_eq!(behind_ah(&wrapped(PROTOCOL)), Some(&message[..]));
+        assert_eq!(behind_ah(&wrapped(PROTOCOL)[..23]), None);
+        assert_eq!(behind_ah(&wrapped(6)), None);
     }
 
     #[test]

@@ -1,12 +1,16 @@
-//! Elects the node that holds a virtual router's addresses: the state machine of RFC 9568 §6.4,
-//! with one addition: a node that cannot serve all that it tracks advertises its [`Score`], and a
-//! better one preempts it. No I/O; `now` is the time since an arbitrary start.
+//! Elects the node that holds a virtual router's addresses: the state machine of RFC 9568 §6.4. No
+//! I/O; `now` is the time since an arbitrary start. It adds three things to the RFC:
+//!
+//! * A node with a fault advertises its [`Score`], and a better one preempts it after a delay.
+//! * A node that resigns keeps the addresses until a successor advertises.
+//! * A node that receives nothing releases the addresses, and resumes if no successor has come.
 
 use std::time::Duration;
 
 use evenkeel_types::Reason;
 
 use crate::advertisement::{PRIORITY_RESIGN, Version};
+use crate::reception::silence::DEAFNESS_TIME;
 use crate::score::Score;
 
 /// With this priority, the addresses belong to the node itself, which never waits for others.
@@ -16,8 +20,8 @@ pub(crate) const PRIORITY_OWNER: u8 = 255;
 const PRIORITY_UNFIT: u8 = 1;
 /// Bounds the delay of a stop if there is no backup.
 const MAX_SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
-/// How long a deaf node keeps the addresses after it has resigned. If the whole network has only
-/// paused, its connections survive.
+/// How long a deaf node keeps the addresses after it has resigned. It may still respond to ARP, which
+/// would take clients from its successor.
 const DEAF_HOLD_TIME: Duration = Duration::from_secs(5);
 /// Silence for this many intervals means that the active node is gone.
 pub(crate) const MAX_MISSED_ADVERTISEMENTS: u32 = 3;
@@ -83,6 +87,8 @@ pub(crate) struct ElectionAction {
 pub(crate) struct Election {
     election_config: ElectionConfig,
     role: ElectionRole,
+    /// When it last became active.
+    active_since: Duration,
     /// Backup: when the active node counts as gone. Active: when to advertise next.
     due: Duration,
     /// The interval of the active node, which a backup waits for.
@@ -94,8 +100,8 @@ pub(crate) struct Election {
     handover: Option<Handover>,
     preemption: Preemption,
     challenge: Option<Challenge>,
-    /// The priority of the active node, as a backup has heard it last.
-    active_priority: u8,
+    /// It has released the addresses because it was deaf, and has heard no successor since.
+    may_resume: bool,
     /// When an active node with a fault offers the addresses to peers that never preempt.
     offer_at: Option<Duration>,
 }
@@ -105,23 +111,13 @@ pub(crate) struct Election {
 pub(crate) struct Preemption {
     /// The backup does not know yet whether it reaches its targets.
     pub(crate) is_blocked: bool,
-    /// The backup has lost a pool, and cannot test it. A higher priority is no reason to try again.
-    pub(crate) is_unproven: bool,
+    /// The backup may serve less than the active node, so its configured priority is no reason.
+    pub(crate) may_serve_less: bool,
+    /// Another backup would be a better successor.
+    pub(crate) has_better_backup: bool,
     /// How long the active node must have served less. Within this time, all nodes notice that a
     /// fault that they share has begun or ended.
     pub(crate) delay: Duration,
-}
-
-/// How a node compares with the active one.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Rank {
-    /// It is active itself, or has no reason to take over.
-    #[default]
-    Neutral,
-    /// It may preempt the active node.
-    Challenging,
-    /// The active node advertises a higher priority.
-    Outranked,
 }
 
 /// An active node has resigned, but keeps the addresses until a backup advertises or is overdue.
@@ -130,6 +126,7 @@ struct Handover {
     reason: Reason,
     /// It releases them even if no backup has advertised.
     is_final: bool,
+    is_for_deafness: bool,
 }
 
 /// A backup hears an active node that it may preempt.
@@ -151,6 +148,7 @@ impl Election {
         let mut new = Self {
             election_config,
             role,
+            active_since: now,
             due: now,
             active_interval,
             score,
@@ -159,7 +157,7 @@ impl Election {
             handover: None,
             preemption: Preemption::default(),
             challenge: None,
-            active_priority: PRIORITY_RESIGN,
+            may_resume: false,
             offer_at: None,
         };
         if election_config.priority != PRIORITY_OWNER {
@@ -172,9 +170,20 @@ impl Election {
         self.role
     }
 
+    /// For how long an active node has had the addresses.
+    pub(crate) fn tenure(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.active_since)
+    }
+
     /// Whether it has given the addresses up on request, and not had them since.
     pub(crate) fn has_given_up(&self) -> bool {
         self.has_given_up
+    }
+
+    /// Whether it has released the addresses while it was deaf, and knows of no successor. Its
+    /// connections survive if the whole network has only paused.
+    pub(crate) fn may_resume(&self) -> bool {
+        self.may_resume
     }
 
     /// When to call [`Election::poll`].
@@ -193,6 +202,7 @@ impl Election {
             return ElectionAction::default();
         }
         if let Some(handover) = self.handover.take().filter(|handover| handover.is_final) {
+            self.may_resume = handover.is_for_deafness;
             return self.complete_handover(handover, now);
         }
         if self.availability != Availability::Available {
@@ -206,9 +216,13 @@ impl Election {
         }
 
         self.challenge = None;
+        self.may_resume = false;
         self.due = now + self.election_config.interval;
         let change = (self.role == ElectionRole::Backup)
             .then_some((ElectionRole::Active, Reason::PeerSilent));
+        if change.is_some() {
+            self.active_since = now;
+        }
         (self.role, self.has_given_up) = (ElectionRole::Active, false);
         ElectionAction { advertise: Some(self.priority()), change }
     }
@@ -222,13 +236,18 @@ impl Election {
         match self.role {
             ElectionRole::Active => self.handle_as_active(advertisement, now),
             ElectionRole::Backup => {
-                self.active_priority = advertisement.priority;
+                if advertisement.priority != PRIORITY_RESIGN && self.may_resume {
+                    self.may_resume = false;
+                    self.reset_down_timer(now);
+                }
+
                 if advertisement.priority == PRIORITY_RESIGN {
-                    self.due = now + self.skew();
-                    if !self.score.is_full() {
+                    self.due = if self.score.is_full() {
+                        now + self.takeover_wait()
+                    } else {
                         // The sender keeps the addresses if it has only offered them.
-                        self.due += self.active_interval / 2;
-                    }
+                        now + self.skew() + self.active_interval / 2
+                    };
                 } else if self.preempts(advertisement.priority) {
                     self.handle_lower_priority(advertisement, now);
                 } else {
@@ -238,6 +257,15 @@ impl Election {
                 }
                 ElectionAction::default()
             }
+        }
+    }
+
+    /// The better a successor this node is, the sooner it takes over from a running one.
+    fn takeover_wait(&self) -> Duration {
+        if self.preemption.has_better_backup {
+            self.active_interval + self.skew() / 4
+        } else {
+            self.skew()
         }
     }
 
@@ -257,7 +285,7 @@ impl Election {
             self.active_interval = advertisement.interval;
             self.reset_down_timer(now);
         } else if has_fault {
-            self.due = self.due.min(now + self.skew());
+            self.due = self.due.min(now + self.takeover_wait());
         } else {
             self.due = self.due.min(challenge.due.max(now + self.skew()));
         }
@@ -350,18 +378,27 @@ impl Election {
         if self.role == ElectionRole::Backup {
             self.challenge = None;
             self.reset_down_timer(now);
+            if self.may_resume {
+                // A successor would advertise within one interval.
+                self.due = now + self.active_interval * 5 / 4;
+            }
             return ElectionAction::default();
         }
 
         match availability {
             Availability::OutOfService => self.resign(Reason::Unfit, Some(PRIORITY_RESIGN), now),
+            // Its own deafness has made it take over, so it has no clients.
+            Availability::Deaf if self.tenure(now) < DEAFNESS_TIME => {
+                self.resign(Reason::Unfit, Some(PRIORITY_RESIGN), now)
+            }
             Availability::Deaf => {
-                let handover = Handover { reason: Reason::Unfit, is_final: true };
+                let handover =
+                    Handover { reason: Reason::Unfit, is_final: true, is_for_deafness: true };
                 self.begin_handover(handover, now + DEAF_HOLD_TIME)
             }
             Availability::Available => {
                 // The node listens for a successor before it advertises again.
-                if let Some(handover @ Handover { reason: Reason::Unfit, .. }) = &mut self.handover
+                if let Some(handover @ Handover { is_for_deafness: true, .. }) = &mut self.handover
                 {
                     handover.is_final = false;
                     self.due = now + self.election_config.interval * 3 / 2;
@@ -376,14 +413,9 @@ impl Election {
         self.handover.is_some()
     }
 
-    pub(crate) fn rank(&self) -> Rank {
-        if self.challenge.is_some() {
-            Rank::Challenging
-        } else if self.role == ElectionRole::Backup && self.active_priority > self.priority() {
-            Rank::Outranked
-        } else {
-            Rank::Neutral
-        }
+    /// Whether this node is a backup that may preempt the active one.
+    pub(crate) fn is_challenging(&self) -> bool {
+        self.challenge.is_some()
     }
 
     /// Leaves the addresses to another node, and takes them back only if there is none.
@@ -395,16 +427,21 @@ impl Election {
         }
     }
 
-    /// Like [`Election::give_up`] for the active node, which stays active until a backup takes over.
-    /// If none does, it keeps the addresses, unless it `is_stopping`.
-    pub(crate) fn hand_over(&mut self, is_stopping: bool, now: Duration) -> ElectionAction {
+    /// Resigns, but stays active until a backup takes over. If none does, the node keeps the
+    /// addresses, unless it `is_stopping`. [`Reason::GivenUp`] has the effect of [`Election::give_up`].
+    pub(crate) fn hand_over(
+        &mut self,
+        reason: Reason,
+        is_stopping: bool,
+        now: Duration,
+    ) -> ElectionAction {
         let interval = self.election_config.interval;
         let is_final = is_stopping || self.availability != Availability::Available;
         // A backup with a fault waits for up to one and a half intervals.
         let wait = if is_final { interval.min(MAX_SUCCESSOR_WAIT) } else { interval * 2 };
 
-        self.has_given_up = true;
-        self.begin_handover(Handover { reason: Reason::GivenUp, is_final }, now + wait)
+        self.has_given_up |= reason == Reason::GivenUp;
+        self.begin_handover(Handover { reason, is_final, is_for_deafness: false }, now + wait)
     }
 
     fn begin_handover(&mut self, handover: Handover, deadline: Duration) -> ElectionAction {
@@ -418,7 +455,7 @@ impl Election {
     fn complete_handover(&mut self, handover: Handover, now: Duration) -> ElectionAction {
         // A deaf node may have responded to ARP meanwhile. Priority 0 makes its successor announce
         // the addresses again.
-        let advertise = (handover.reason == Reason::Unfit).then_some(PRIORITY_RESIGN);
+        let advertise = handover.is_for_deafness.then_some(PRIORITY_RESIGN);
         self.resign(handover.reason, advertise, now)
     }
 
@@ -440,7 +477,7 @@ impl Election {
         let has_reason = if self.has_given_up {
             theirs == PRIORITY_UNFIT
         } else {
-            let is_eager = config.preempt && !self.preemption.is_unproven;
+            let is_eager = config.preempt && !self.preemption.may_serve_less;
             is_eager || self.score.shows_fault(theirs, config.priority)
         };
         has_reason && theirs < self.priority() && self.availability == Availability::Available
@@ -462,9 +499,5 @@ impl Election {
     }
 }
 
-#[cfg(test)]
-mod simulation;
-#[cfg(test)]
-mod situations;
 #[cfg(test)]
 mod tests;

@@ -32,7 +32,8 @@ pub(crate) fn pool_shortage(router: &VirtualRouter, snapshot: &Snapshot) -> Opti
 }
 
 /// How many of the tracked pools this machine serves. With `min_available_percent`, a named pool
-/// counts a second time for having enough targets. `reached` is the result of `reachability`.
+/// counts a second time for having enough targets. The other pools of `"*"` count as one. `reached`
+/// is the result of `reachability`.
 pub(crate) fn served_pools(
     router: &VirtualRouter,
     snapshot: &Snapshot,
@@ -55,9 +56,11 @@ pub(crate) fn served_pools(
         }
     }
 
+    let mut implied = Share::default();
     for (_, is_reached) in reached.iter().filter(|(name, _)| !named.contains_key(name)) {
-        share.count(*is_reached);
+        implied.count(*is_reached);
     }
+    share.add(implied.as_whole());
     share
 }
 
@@ -83,7 +86,8 @@ fn resolve<'s>(name: &str, snapshot: &'s Snapshot) -> Option<Vec<&'s Arc<Pool>>>
     Some(names.into_iter().filter_map(|name| snapshot.pools.get(name)).collect())
 }
 
-fn shortage(pool: &Pool, min_percent: u8) -> Option<String> {
+/// Why a pool has too few available targets, if it has.
+pub(crate) fn shortage(pool: &Pool, min_percent: u8) -> Option<String> {
     // Clients need the address to get the maintenance page.
     if pool.admin_state.maintenance {
         return None;

@@ -4,7 +4,9 @@
 
 pub(crate) mod membership;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_types::{Reason, RouterName};
@@ -14,13 +16,24 @@ use crate::election::{
     Availability, Election, ElectionAction, ElectionRole, MAX_MISSED_ADVERTISEMENTS,
     PeerAdvertisement, Preemption,
 };
+use crate::peers::{MachineState, Own, PeerReport, Peers, Successor};
 use crate::score::Tally;
+use crate::standing::{PoolId, PoolRecords};
+
+/// A drain disturbs clients, so a handover that no peer has accepted is repeated only after this time.
+const HANDOVER_RETRY_DELAY: Duration = Duration::from_secs(30);
 
 /// What a member knows about itself.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct Report {
     pub(crate) tally: Tally,
-    pub(crate) preemption: Preemption,
+    pub(crate) pools: Arc<PoolRecords>,
+    /// See [`Preemption::is_blocked`].
+    pub(crate) is_testing: bool,
+    /// See [`Preemption::delay`].
+    pub(crate) delay: Duration,
+    /// Its firewall has dropped clients, and has admitted none since.
+    pub(crate) may_drop_clients: bool,
     pub(crate) availability: Availability,
     /// How many routers the configuration has in the group.
     pub(crate) group_size: usize,
@@ -29,15 +42,22 @@ pub(crate) struct Report {
 }
 
 /// The members whose interfaces are usable, and their election.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Group {
     election: Election,
     members: BTreeMap<RouterName, Member>,
+    /// The state and the pools of all members together.
+    machine: MachineState,
+    pools: Arc<PoolRecords>,
+    peers: Peers,
     departure: Option<DeparturePhase>,
+    /// The peer for which the latest departure began; `None` if an operator has ordered it.
+    successor: Option<Successor>,
+    next_handover: Duration,
     is_stopping: bool,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 struct Member {
     report: Report,
     /// What it has yet to carry out.
@@ -57,16 +77,46 @@ enum DeparturePhase {
 
 impl Group {
     pub(crate) fn new(election: Election) -> Self {
-        Self { election, members: BTreeMap::new(), departure: None, is_stopping: false }
+        Self {
+            election,
+            members: BTreeMap::new(),
+            machine: MachineState::default(),
+            pools: Arc::default(),
+            peers: Peers::default(),
+            departure: None,
+            successor: None,
+            next_handover: Duration::ZERO,
+            is_stopping: false,
+        }
     }
 
     pub(crate) fn election(&self) -> &Election {
         &self.election
     }
 
-    /// Whether a give-up or a stop is in progress.
+    /// Whether a give-up, a stop or a handover to a better peer is in progress.
     pub(crate) fn is_departing(&self) -> bool {
         self.departure.is_some()
+    }
+
+    /// Whether an operator has ordered the addresses away, and they have not returned since.
+    pub(crate) fn has_given_up(&self) -> bool {
+        self.election.has_given_up() || self.is_departing() && self.successor.is_none()
+    }
+
+    /// The better peer to which the addresses move or have moved.
+    pub(crate) fn successor(&self) -> Option<Successor> {
+        self.successor
+    }
+
+    /// The report for the other machines; `None` if no pool is tracked.
+    pub(crate) fn own_report(&self, now: Duration) -> Option<PeerReport> {
+        (!self.pools.is_empty()).then(|| self.peers.own_report(self.own(now)))
+    }
+
+    /// The pools that fail on other machines, which this one must test.
+    pub(crate) fn pools_failing_elsewhere(&self) -> BTreeSet<PoolId> {
+        self.peers.failing_pools()
     }
 
     /// Adds a member that has this role so far. It adopts the role of the group.
@@ -118,12 +168,21 @@ impl Group {
         self.apply_reports(now);
     }
 
+    pub(crate) fn handle_peer_report(&mut self, from: IpAddr, report: PeerReport, now: Duration) {
+        self.peers.handle_report(from, report, now);
+        self.apply_reports(now);
+    }
+
     pub(crate) fn handle_advertisement(
         &mut self,
         name: &RouterName,
+        from: IpAddr,
         advertisement: PeerAdvertisement,
         now: Duration,
     ) {
+        self.peers.handle_advertisement(from, advertisement.interval, now);
+        self.apply_reports(now);
+
         let Some(member) = self.members.get_mut(name) else { return };
         if now >= member.heard_until {
             member.heard_since = now;
@@ -148,13 +207,13 @@ impl Group {
     /// Begins a planned departure of all members.
     pub(crate) fn handle_give_up(&mut self, is_stopping: bool, now: Duration) {
         self.is_stopping |= is_stopping;
+        self.successor = None;
 
         let drains = self.members.values().any(|member| member.report.drains);
         if self.election.role() == ElectionRole::Backup || !drains {
             self.update(now, |election| election.give_up(now));
         } else if self.departure.is_none() {
-            self.departure = Some(DeparturePhase::Draining);
-            self.members.values_mut().for_each(|member| member.is_drained = false);
+            self.begin_departure();
         }
     }
 
@@ -180,9 +239,13 @@ impl Group {
             }
         }
 
+        if let Some((ElectionRole::Active, _)) = action.change {
+            self.successor = None;
+        }
+
         if self.election.role() == ElectionRole::Backup {
             // Another cause may have ended the role before the drain did.
-            if self.departure.take().is_some() {
+            if self.departure.take().is_some() && self.successor.is_none() {
                 self.election.give_up(now);
             }
         } else if self.departure == Some(DeparturePhase::Resigned)
@@ -193,6 +256,8 @@ impl Group {
                 self.resign(now);
             } else {
                 self.departure = None;
+                self.successor = None;
+                self.next_handover = now + HANDOVER_RETRY_DELAY;
             }
         }
     }
@@ -201,6 +266,32 @@ impl Group {
     pub(crate) fn take_action(&mut self, name: &RouterName) -> ElectionAction {
         let member = self.members.get_mut(name);
         member.map(|member| std::mem::take(&mut member.pending)).unwrap_or_default()
+    }
+
+    fn own(&self, now: Duration) -> Own<'_> {
+        let machine = MachineState { has_given_up: self.has_given_up(), ..self.machine };
+        Own { machine, pools: &self.pools, now }
+    }
+
+    fn begin_departure(&mut self) {
+        self.departure = Some(DeparturePhase::Draining);
+        self.members.values_mut().for_each(|member| member.is_drained = false);
+    }
+
+    /// Begins to leave the addresses to a peer that serves more pools, if there is one.
+    fn seek_successor(&mut self, now: Duration) {
+        let is_serving = self.election.role() == ElectionRole::Active
+            && !self.election.is_handing_over()
+            && !self.is_departing();
+        if !is_serving || now < self.next_handover {
+            return;
+        }
+
+        self.successor = self.peers.successor(self.own(now), self.election.tenure(now));
+        if self.successor.is_some() {
+            self.begin_departure();
+            self.resign_if_drained(now);
+        }
     }
 
     fn resign_if_drained(&mut self, now: Duration) {
@@ -213,8 +304,9 @@ impl Group {
 
     fn resign(&mut self, now: Duration) {
         let is_stopping = self.is_stopping;
+        let reason = if self.successor.is_some() { Reason::Unfit } else { Reason::GivenUp };
         self.departure = Some(DeparturePhase::Resigned);
-        self.update(now, |election| election.hand_over(is_stopping, now));
+        self.update(now, |election| election.hand_over(reason, is_stopping, now));
     }
 
     fn apply_reports(&mut self, now: Duration) {
@@ -223,11 +315,12 @@ impl Group {
         let mut size = self.members.len();
         let mut receiving = 0;
         let mut is_out_of_service = false;
+        let mut may_drop_clients = false;
         for Member { report, .. } in self.members.values() {
             tally.add(report.tally);
-            preemption.is_blocked |= report.preemption.is_blocked;
-            preemption.is_unproven |= report.preemption.is_unproven;
-            preemption.delay = preemption.delay.max(report.preemption.delay);
+            preemption.is_blocked |= report.is_testing;
+            preemption.delay = preemption.delay.max(report.delay);
+            may_drop_clients |= report.may_drop_clients;
             size = size.max(report.group_size);
             receiving += usize::from(report.availability != Availability::Deaf);
             is_out_of_service |= report.availability == Availability::OutOfService;
@@ -245,9 +338,33 @@ impl Group {
             Availability::Available
         };
         self.update(now, |election| election.set_availability(availability, now));
-        self.election.set_score(tally.score(), preemption, now);
+
+        self.peers.expire(now);
+        self.pools = self.merged_pools();
+        self.machine.faults = tally.of_machine().score().faults();
+        self.machine.is_available =
+            availability == Availability::Available && !may_drop_clients && !self.is_stopping;
+
+        let own = self.own(now);
+        preemption.may_serve_less = may_drop_clients || self.peers.would_lose_pool(own);
+        preemption.has_better_backup = self.peers.has_better_backup(own);
+        // A peer that sends no reports learns of lost pools only from the priority.
+        let advertised = if self.peers.do_all_report() { tally.of_machine() } else { tally };
+        self.election.set_score(advertised.score(), preemption, now);
+        self.seek_successor(now);
+    }
+
+    fn merged_pools(&self) -> Arc<PoolRecords> {
+        let mut tracking = self.members.values().map(|member| &member.report.pools);
+        let mut merged = tracking.next().cloned().unwrap_or_default();
+        for pools in tracking.filter(|pools| !pools.is_empty()) {
+            Arc::make_mut(&mut merged).extend(pools.iter());
+        }
+        merged
     }
 }
 
+#[cfg(test)]
+mod simulation;
 #[cfg(test)]
 mod tests;

@@ -1,11 +1,12 @@
 //! Virtual routers (VRRP): addresses that one of several machines has, so that clients find a
 //! balancer although any of them may fail.
 //!
-//! Owns: the messages between the machines (`advertisement`), the election of the active one
-//! (`election`, `rivals`) for routers that move together (`group`), holding an address (`addresses`)
-//! and announcing where it is (`announce`), how much this machine can serve (`fitness`,
-//! `reachability`, `score`), whether it receives anything (`reception`), and following the interface
-//! (`network`) and the configuration. It ends the connections to an address that moves (`departure`).
+//! Owns: the messages between the machines (`advertisement`, `report_message`), the election of the
+//! active one (`election`, `rivals`) for routers that move together (`group`), holding an address
+//! (`addresses`) and announcing where it is (`announce`), what this machine can serve (`fitness`,
+//! `reachability`, `score`) and how that compares with the others (`standing`, `peers`), whether it
+//! receives anything (`reception`), and following the interface (`network`) and the configuration. It
+//! ends the connections to an address that moves (`departure`).
 //!
 //! Does not know: what the addresses are used for, or the protocols of their connections.
 
@@ -22,10 +23,13 @@ mod hooks;
 mod network;
 mod node;
 mod own_address;
+mod peers;
 mod reachability;
 mod reception;
+mod report_message;
 mod rivals;
 mod score;
+mod standing;
 mod thread;
 mod warnings;
 

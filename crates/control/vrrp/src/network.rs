@@ -15,29 +15,39 @@ use evenkeel_state::{DropCause, RouterLive};
 use crate::addresses::{Addresses, Renewal};
 use crate::advertisement::{
     Advertisement, CHECKSUM_OFFSET, ChecksumScope, PRIORITY_RESIGN, PROTOCOL, PROTOCOL_AH, Version,
-    has_password, router_behind_ah,
+    behind_ah, has_password,
 };
 use crate::announce::{advertisement, announcement};
 use crate::error::{VrrpError, describe};
 use crate::own_address::{self, is_link_local};
+use crate::peers::PeerReport;
+use crate::report_message::ReportMessage;
 
 /// The VRRP multicast groups (RFC 9568 §5.1.1.2 and §5.1.2.2).
 const GROUP_V4: Ipv4Addr = Ipv4Addr::new(224, 0, 0, 18);
 const GROUP_V6: Ipv6Addr = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 0x12);
-/// More than any message of ours or of a peer: 255 IPv6 addresses.
-pub(crate) const MAX_MESSAGE_BYTES: usize = 4200;
-/// Enough for an IPv4 header, an authentication header and the start of a message.
-const AH_PREFIX_BYTES: usize = 128;
+/// The longest IP packet.
+pub(crate) const MAX_MESSAGE_BYTES: usize = 65_535;
+/// Enough for an IPv4 header, an authentication header and an advertisement with 255 addresses.
+const MAX_AH_BYTES: usize = 1200;
 
 /// A message of another machine.
 #[derive(Debug)]
-pub(crate) struct ReceivedAdvertisement {
+pub(crate) struct Received {
     pub(crate) from: IpAddr,
-    /// What the election gets, with the variant of its checksum.
-    pub(crate) advert: Option<(Advertisement, ChecksumScope)>,
-    /// What is wrong with it. A message with a password has both: its sender drops ours, so a
+    pub(crate) content: Content,
+}
+
+/// What a message means for this virtual router.
+#[derive(Debug)]
+pub(crate) enum Content {
+    /// An advertisement, with the variant of its checksum.
+    Advertisement(Advertisement, ChecksumScope),
+    Report(PeerReport),
+    /// An advertisement for our addresses from a machine with other settings, which drops ours. A
     /// single active machine is possible only if this one defers to it.
-    pub(crate) problem: Option<DropCause>,
+    Incompatible(Advertisement, DropCause),
+    Dropped(DropCause),
 }
 
 /// What has happened to an interface that is still usable.
@@ -72,7 +82,7 @@ pub(crate) struct RouterNetwork {
     addresses: Addresses,
     packet_socket: PacketSocket,
     receiver: RawIpReceiver,
-    /// With version 2, for reporting peers that use an authentication header.
+    /// With IPv4, for noticing peers that use an authentication header.
     ah_receiver: Option<RawIpReceiver>,
     destinations: Vec<Destination>,
     /// Our own address, from which we advertise.
@@ -98,7 +108,7 @@ impl RouterNetwork {
                 .map_err(|error| VrrpError::of(&format!("VRRP on {name}"), &error))
         };
         let receiver = open_receiver(PROTOCOL)?;
-        let ah_receiver = (router.version == 2).then(|| open_receiver(PROTOCOL_AH)).transpose()?;
+        let ah_receiver = own.is_ipv4().then(|| open_receiver(PROTOCOL_AH)).transpose()?;
         let destinations = destinations(parent, &router, own)?;
         let packet_socket = parent
             .packet_socket()
@@ -195,11 +205,18 @@ impl RouterNetwork {
         }
     }
 
+    /// Sends a report to every peer. Errors show when advertisements are sent.
+    pub(crate) fn send_report(&self, report: PeerReport) {
+        let addresses = self.router.addresses.iter().map(|(address, _)| *address).collect();
+        let message = ReportMessage { router: self.router.router_id, addresses, report };
+        let bytes = message.encode(self.own.is_ipv4());
+        for to in &self.destinations {
+            let _ = to.socket.send(&bytes);
+        }
+    }
+
     /// The next message that concerns this virtual router.
-    pub(crate) async fn receive(
-        &self,
-        buffer: &mut [u8],
-    ) -> Result<ReceivedAdvertisement, VrrpError> {
+    pub(crate) async fn receive(&self, buffer: &mut [u8]) -> Result<Received, VrrpError> {
         let received = tokio::select! {
             received = self.receive_plain(buffer) => received,
             received = self.receive_with_ah() => received,
@@ -226,56 +243,82 @@ impl RouterNetwork {
         self.addresses.release(&self.router)
     }
 
-    async fn receive_plain(&self, buffer: &mut [u8]) -> io::Result<ReceivedAdvertisement> {
+    async fn receive_plain(&self, buffer: &mut [u8]) -> io::Result<Received> {
         loop {
             let packet = self.receiver.receive(buffer).await?;
-            if let Some(received) = self.read(packet, &buffer[packet.range.0..packet.range.1]) {
-                return Ok(received);
+            if let Some(content) = self.read(packet, &buffer[packet.range.0..packet.range.1]) {
+                return Ok(Received { from: packet.from, content });
             }
         }
     }
 
-    async fn receive_with_ah(&self) -> io::Result<ReceivedAdvertisement> {
+    async fn receive_with_ah(&self) -> io::Result<Received> {
         let Some(receiver) = &self.ah_receiver else { return std::future::pending().await };
-        let mut buffer = [0; AH_PREFIX_BYTES];
+        let mut buffer = [0; MAX_AH_BYTES];
         loop {
-            let ReceivedPacket { from, range, .. } = receiver.receive(&mut buffer).await?;
-            if router_behind_ah(&buffer[range.0..range.1]) == Some(self.router.router_id) {
-                let problem = Some(DropCause::Authentication);
-                return Ok(ReceivedAdvertisement { from, advert: None, problem });
+            let packet = receiver.receive(&mut buffer).await?;
+            let message = behind_ah(&buffer[packet.range.0..packet.range.1]);
+            // Such a message has an authentication type, so it is incompatible.
+            if let Some(content) = message.and_then(|message| self.read(packet, message)) {
+                return Ok(Received { from: packet.from, content });
             }
         }
     }
 
     /// `None` for our own messages, and those of unrelated virtual routers.
-    fn read(&self, packet: ReceivedPacket, message: &[u8]) -> Option<ReceivedAdvertisement> {
+    fn read(&self, packet: ReceivedPacket, message: &[u8]) -> Option<Content> {
         let from = packet.from;
         if from == self.own {
             return None;
         }
-        let dropped =
-            |cause| Some(ReceivedAdvertisement { from, advert: None, problem: Some(cause) });
+
+        let sender_problem = self.sender_problem(packet);
+        if let Some(message) = ReportMessage::decode(message, from.is_ipv4()) {
+            let is_ours =
+                message.router == self.router.router_id && self.shares_address(&message.addresses);
+            return (is_ours && sender_problem.is_none())
+                .then_some(Content::Report(message.report));
+        }
+
         let to = packet.to.unwrap_or(self.own);
-        let decoded = Advertisement::decode(message, self.version(), from, to);
+        let decoded = Advertisement::decode(message, Version::of(message), from, to);
         if message.get(1).is_some_and(|id| *id != self.router.router_id) {
-            let is_ours = |ip| self.router.has_address(ip) && !self.addresses.others.contains(&ip);
-            let claims_ours = decoded.ok()?.0.addresses.into_iter().any(is_ours);
-            return if claims_ours { dropped(DropCause::RouterId) } else { None };
+            let (advert, _) = decoded.ok()?;
+            let is_ours =
+                |ip: &IpAddr| self.router.has_address(*ip) && !self.addresses.others.contains(ip);
+            return advert.addresses.iter().any(is_ours).then_some(match sender_problem {
+                None => Content::Incompatible(advert, DropCause::RouterId),
+                Some(_) => Content::Dropped(DropCause::RouterId),
+            });
         }
-        if packet.is_routed && !self.router.unicast_peers.contains(&from) {
-            return dropped(DropCause::HopLimit);
+
+        if let Some(cause) = sender_problem {
+            return Some(Content::Dropped(cause));
         }
-        if !self.is_peer(from) {
-            return dropped(DropCause::UnknownPeer);
-        }
-        match decoded {
-            Ok((advert, _)) if !self.shares_address(&advert) => dropped(DropCause::Addresses),
-            Ok(advert) => {
-                let problem = has_password(message).then_some(DropCause::Authentication);
-                Some(ReceivedAdvertisement { from, advert: Some(advert), problem })
+        Some(match decoded {
+            Err(_) if Version::of(message) != self.version() => {
+                Content::Dropped(DropCause::Version)
             }
-            Err(cause) => dropped(cause),
+            Err(cause) => Content::Dropped(cause),
+            Ok((advert, _)) if !self.shares_address(&advert.addresses) => {
+                Content::Dropped(DropCause::Addresses)
+            }
+            Ok((advert, _)) if advert.version != self.version() => {
+                Content::Incompatible(advert, DropCause::Version)
+            }
+            Ok((advert, _)) if has_password(message) => {
+                Content::Incompatible(advert, DropCause::Authentication)
+            }
+            Ok((advert, checksum_scope)) => Content::Advertisement(advert, checksum_scope),
+        })
+    }
+
+    /// Why the sender of a packet cannot be a peer.
+    fn sender_problem(&self, packet: ReceivedPacket) -> Option<DropCause> {
+        if packet.is_routed && !self.router.unicast_peers.contains(&packet.from) {
+            return Some(DropCause::HopLimit);
         }
+        (!self.is_peer(packet.from)).then_some(DropCause::UnknownPeer)
     }
 
     /// A peer that is listed by its global IPv6 address may send from its link-local one, as
@@ -289,8 +332,8 @@ impl RouterNetwork {
 
     /// One common address is enough, so that the list can be changed one machine at a time. An
     /// empty list has none (RFC 9568 §5.2.5).
-    fn shares_address(&self, advert: &Advertisement) -> bool {
-        advert.addresses.iter().any(|ip| self.router.has_address(*ip))
+    fn shares_address(&self, addresses: &[IpAddr]) -> bool {
+        addresses.iter().any(|ip| self.router.has_address(*ip))
     }
 
     fn version(&self) -> Version {

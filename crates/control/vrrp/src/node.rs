@@ -1,6 +1,7 @@
 //! This machine's part in one virtual router: connects the election to the network, the
 //! configuration, and the reported status.
 
+mod messages;
 mod report;
 
 use std::convert::Infallible;
@@ -20,15 +21,15 @@ use tracing::debug;
 use crate::addresses::{self, Renewal};
 use crate::advertisement::{PRIORITY_RESIGN, Version};
 use crate::departure::{self, AcceptGate, Departure};
-use crate::election::{
-    Election, ElectionAction, ElectionConfig, ElectionRole, PeerAdvertisement, Rank,
-};
+use crate::election::{Election, ElectionAction, ElectionConfig, ElectionRole};
 use crate::error::VrrpError;
+use crate::group::Group;
 use crate::group::membership::{Groups, Membership};
 use crate::hooks::HookRunner;
-use crate::network::{MAX_MESSAGE_BYTES, ReceivedAdvertisement, RouterNetwork, Station};
-use crate::reachability::{self, Reachability};
-use crate::reception::{self, Peer};
+use crate::network::{MAX_MESSAGE_BYTES, Received, RouterNetwork, Station};
+use crate::peers::PeerReport;
+use crate::reachability::{self, Reachability, TestDemand};
+use crate::reception::{self, Peer, Reception};
 use crate::rivals::Rivals;
 use crate::warnings::Warnings;
 
@@ -39,9 +40,6 @@ const ADDRESS_RENEW_INTERVAL: Duration = Duration::from_secs(1);
 /// How many times the addresses are announced, since a switch or a neighbour may miss the first
 /// announcement.
 const ANNOUNCEMENT_COUNT: u32 = 5;
-/// How many advertisements of rivals cause an immediate announcement between two renewals. Two
-/// machines that disagree must not flood the network.
-const MAX_CORRECTIONS: u32 = 4;
 
 pub(crate) struct RouterNode {
     registry: Arc<Registry>,
@@ -55,11 +53,11 @@ pub(crate) struct RouterNode {
     /// Why `check` fails.
     check_error: watch::Sender<Option<String>>,
     reachability: watch::Sender<Reachability>,
-    rank: watch::Sender<Rank>,
+    test_demand: watch::Sender<TestDemand>,
     /// For `reception`: where the node is attached, and the sender of the latest advertisement.
     station: watch::Sender<Option<Station>>,
     senders: watch::Sender<Option<Peer>>,
-    is_deaf: watch::Sender<bool>,
+    reception: watch::Sender<Reception>,
     /// For `on_change` and `reception`.
     roles: watch::Sender<RouterRole>,
     /// Notified if `on_change` may have claimed the addresses after another machine took them.
@@ -75,14 +73,18 @@ struct Attachment {
     rivals: Rivals,
     /// How many announcements are still to be sent, one per renewal.
     announcements: u32,
-    /// See [`MAX_CORRECTIONS`].
+    /// How many announcements rivals have caused since the last renewal.
     corrections: u32,
     departure: Option<Departure>,
+    /// The node is a backup that has kept its connections, since it knows of no successor.
+    keeps_connections: bool,
+    /// The latest report to the other machines; `None` if the next one is due.
+    sent_report: Option<PeerReport>,
 }
 
 /// What an attached node reacts to.
 enum Input {
-    Advertisement(ReceivedAdvertisement),
+    Message(Received),
     Timer,
     /// Another member has changed the group.
     Group,
@@ -130,10 +132,10 @@ impl RouterNode {
             live,
             check_error: watch::Sender::new(None),
             reachability: watch::Sender::default(),
-            rank: watch::Sender::default(),
+            test_demand: watch::Sender::default(),
             station: watch::Sender::default(),
             senders: watch::Sender::default(),
-            is_deaf: watch::Sender::default(),
+            reception: watch::Sender::default(),
             roles: watch::Sender::new(RouterRole::Backup),
             outdated_hook: Arc::default(),
         }
@@ -153,7 +155,7 @@ impl RouterNode {
         let monitor = reachability::monitor(
             Arc::clone(&self.registry),
             self.configs.clone(),
-            self.rank.subscribe(),
+            self.test_demand.subscribe(),
             self.reachability.clone(),
         );
         let reception = reception::monitor(
@@ -161,7 +163,7 @@ impl RouterNode {
             self.station.subscribe(),
             self.senders.subscribe(),
             self.roles.subscribe(),
-            self.is_deaf.clone(),
+            self.reception.clone(),
         );
         tokio::select! {
             _ = monitor => {}
@@ -239,6 +241,8 @@ impl RouterNode {
             announcements: 0,
             corrections: 0,
             departure: None,
+            keeps_connections: false,
+            sent_report: None,
         };
 
         if is_active {
@@ -261,7 +265,7 @@ impl RouterNode {
         let mut stalled = self.registry.process_stats().stalled.subscribe();
         let mut check_error = self.check_error.subscribe();
         let mut reachability = self.reachability.subscribe();
-        let mut is_deaf = self.is_deaf.subscribe();
+        let mut reception = self.reception.subscribe();
         let mut renewal = interval(ADDRESS_RENEW_INTERVAL);
         renewal.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut buffer = vec![0; MAX_MESSAGE_BYTES];
@@ -275,14 +279,14 @@ impl RouterNode {
             };
             let input = tokio::select! {
                 Some(input) = drained => input,
-                received = network.receive(&mut buffer) => Input::Advertisement(received?),
+                received = network.receive(&mut buffer) => Input::Message(received?),
                 () = sleep(wait) => Input::Timer,
                 () = attachment.membership.changed() => Input::Group,
                 _ = changes.changed() => Input::Fitness,
                 _ = stalled.changed() => Input::Fitness,
                 _ = check_error.changed() => Input::Fitness,
                 _ = reachability.changed() => Input::Fitness,
-                _ = is_deaf.changed() => Input::Fitness,
+                _ = reception.changed() => Input::Fitness,
                 () = self.live.give_up.notified() => Input::GiveUp,
                 changed = self.configs.changed() => {
                     changed.map_err(|_| DetachReason::Removed)?;
@@ -301,6 +305,7 @@ impl RouterNode {
             }
             self.handle_input(input, attachment)?;
             self.follow_group(attachment).await?;
+            self.tell_peers(attachment);
         }
     }
 
@@ -311,7 +316,7 @@ impl RouterNode {
     ) -> Result<(), DetachReason> {
         let is_active = attachment.role == ElectionRole::Active;
         match input {
-            Input::Advertisement(received) => self.handle_advertisement(attachment, &received),
+            Input::Message(received) => self.handle_message(attachment, received),
             Input::Timer => {
                 if !is_active {
                     // The silence may be due to our own link, whose notification can be late.
@@ -333,6 +338,7 @@ impl RouterNode {
                 // The wait for a source ends after the snapshot with its routes is published.
                 self.send_report(&attachment.membership);
                 self.reconcile(attachment, Renewal::Due)?;
+                attachment.sent_report = None;
                 attachment.corrections = 0;
                 if is_active && attachment.announcements > 0 {
                     attachment.announcements -= 1;
@@ -357,10 +363,14 @@ impl RouterNode {
         match step.change {
             // Another member may have decided, so our interface has not just been read.
             Some((ElectionRole::Active, _)) => self.reconcile(attachment, Renewal::NotDue)?,
-            Some((ElectionRole::Backup, _)) => {
-                departure::close_connections(&self.router, self.registry.connections()).await;
-            }
+            Some((ElectionRole::Backup, _)) => attachment.keeps_connections = true,
             None => self.follow_departure(attachment),
+        }
+
+        attachment.keeps_connections &= role == ElectionRole::Backup;
+        if attachment.keeps_connections && !attachment.membership.election().may_resume() {
+            attachment.keeps_connections = false;
+            departure::close_connections(&self.router, self.registry.connections()).await;
         }
 
         if self.live.is_stopping.load(Relaxed) && role == ElectionRole::Backup {
@@ -375,7 +385,7 @@ impl RouterNode {
 
     /// Begins to drain with the group, or serves as before if no backup has taken over.
     fn follow_departure(&mut self, attachment: &mut Attachment) {
-        if !attachment.membership.is_departing() {
+        if !attachment.membership.read(Group::is_departing) {
             if attachment.departure.take().is_some() {
                 self.warnings.no_successor();
                 // `evenkeel vrrp give-up` waits for this change.
@@ -424,10 +434,9 @@ impl RouterNode {
         }
 
         self.live.update(|status| status.priority = election.priority());
-        self.rank.send_replace(election.rank());
         // Store this for the next network connection and the next process, before anything here can
         // fail.
-        self.live.has_given_up.store(election.has_given_up() || membership.is_departing(), Relaxed);
+        self.live.has_given_up.store(membership.read(Group::has_given_up), Relaxed);
         if step.change.is_some_and(|(role, _)| role == ElectionRole::Active) {
             self.gate.refresh();
             // Add the addresses first, since other nodes stop waiting once they get our
@@ -449,66 +458,20 @@ impl RouterNode {
             Some((ElectionRole::Backup, why)) => {
                 network.release_addresses();
                 *departure = None;
-                if step.advertise.is_none() && why != Reason::GivenUp {
+                let is_planned =
+                    why == Reason::GivenUp || membership.read(Group::successor).is_some();
+                if step.advertise.is_none() && !is_planned {
                     // After a split, the winner may not have heard of us, and must announce the
                     // addresses again.
                     network.notify_active(election.priority());
                     rivals.handle_yield(uptime());
                 }
-                self.set_role(RouterRole::Backup, why, self.unfit_reason());
+                let error = self.handover_reason(membership).or_else(|| self.unfit_reason());
+                self.set_role(RouterRole::Backup, why, error);
             }
             None => {}
         }
         Ok(())
-    }
-
-    fn handle_advertisement(
-        &mut self,
-        attachment: &mut Attachment,
-        received: &ReceivedAdvertisement,
-    ) {
-        let Attachment { network, membership, rivals, announcements, corrections, .. } = attachment;
-        let from = received.from;
-        if let Some(cause) = received.problem {
-            self.warnings.dropped(from, cause);
-        }
-        let Some((advert, checksum_scope)) = &received.advert else { return };
-        debug!(router = %self.name, %from, priority = advert.priority, "received an advertisement");
-        let peer = Peer { address: from, priority: advert.priority, interval: advert.interval };
-        self.senders.send_replace(Some(peer));
-        network.adopt_checksum_scope(*checksum_scope);
-        self.warnings.compare(from, advert, &self.router);
-        self.live.update(|status| status.peer = Some((from, advert.priority)));
-        let advertisement = PeerAdvertisement {
-            priority: advert.priority,
-            interval: advert.interval,
-            is_higher: from > network.own(),
-        };
-        let now = uptime();
-        membership.modify(|group, now| group.handle_advertisement(&self.name, advertisement, now));
-        let election = membership.election();
-        if election.role() == ElectionRole::Backup {
-            // Our advertisement must not make the active machine yield to a backup.
-            let is_preferred =
-                (advert.priority, advertisement.is_higher) > (election.priority(), false);
-            if rivals.handle_as_backup(advertisement, now) && is_preferred {
-                network.notify_active(election.priority());
-            }
-            return;
-        }
-
-        // Neighbours may have learned of the rival, as when two backups take over at the same time.
-        if *corrections < MAX_CORRECTIONS && !election.is_handing_over() {
-            *corrections += 1;
-            network.announce();
-        }
-        *announcements = (*announcements).max(2);
-        if rivals.handle_as_active(advertisement, now) {
-            self.repeat_on_change();
-        }
-        if rivals.is_persistent() {
-            self.warnings.rival(from);
-        }
     }
 
     /// Runs `on_change` with the same role, since that of another machine may have moved the

@@ -1,8 +1,8 @@
 //! How much a machine can serve of what it tracks, as a number that fits into a priority. No I/O.
 //!
-//! Each pool counts once, and `check` counts as much as all pools together. In a group, a router that
-//! can take part counts more than all of these. A machine with a full score advertises its configured
-//! priority, and any other advertises its score plus one.
+//! Each counted pool counts once, and `check` counts as much as all pools together. In a group, a
+//! router that can take part counts more than all of these. A machine with a full score advertises its
+//! configured priority, and any other advertises its score plus one.
 
 use evenkeel_config::VirtualRouter;
 
@@ -24,7 +24,12 @@ impl Share {
         self.total += 1;
     }
 
-    fn add(&mut self, other: Self) {
+    /// Counts all things as one, which works if any of them does.
+    pub(crate) fn as_whole(self) -> Self {
+        Self { working: self.working.min(1), total: self.total.min(1) }
+    }
+
+    pub(crate) fn add(&mut self, other: Self) {
         self.working += other.working;
         self.total += other.total;
     }
@@ -66,6 +71,11 @@ impl Tally {
         self.serves_nothing |= other.serves_nothing;
     }
 
+    /// The tally of the faults that affect the whole machine.
+    pub(crate) fn of_machine(self) -> Self {
+        Self { pools: self.pools.as_whole(), ..self }
+    }
+
     pub(crate) fn score(self) -> Score {
         let pools = self.pools.scaled(MAX_POOL_SCORE);
         let check_weight = pools.total.max(1);
@@ -101,6 +111,11 @@ impl Score {
         self.value == self.full
     }
 
+    /// What the score lacks.
+    pub(crate) fn faults(self) -> u8 {
+        self.full - self.value
+    }
+
     /// The priority to advertise. A fault always lowers it, except from 1.
     pub(crate) fn priority(self, configured: u8) -> u8 {
         if self.is_full() { configured } else { (self.value + 1).min(configured - 1).max(1) }
@@ -132,6 +147,13 @@ mod tests {
         assert_eq!(priority(0, 1, None), 1);
         assert_eq!(priority(0, 0, Some(false)), 1);
         assert_eq!(Tally { serves_nothing: true, ..Tally::default() }.score().priority(100), 1);
+    }
+
+    /// Machines compare these numbers, so a pair of two releases fails over only if both use the same.
+    #[test]
+    fn the_priorities_of_named_pools_are_those_of_release_0_9() {
+        assert_eq!([1, 3].map(|working| priority(working, 4, None)), [2, 4]);
+        assert_eq!([true, false].map(|passes| priority(2, 3, Some(passes))), [6, 3]);
     }
 
     #[test]

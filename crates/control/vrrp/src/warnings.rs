@@ -86,11 +86,24 @@ impl Warnings {
     }
 
     /// A machine stays active although it has lost the election.
-    pub(crate) fn rival(&mut self, from: IpAddr) {
+    pub(crate) fn rival(&mut self, from: IpAddr, interval: Duration) {
         let hint = "check its log, its firewall, and `unicast_peers` on both machines";
-        self.warn("rival", || {
-            format!("{from} is active too, and does not react to our advertisements; {hint}")
-        });
+        let conflict = format!("{from} is active too, and does not react to our advertisements");
+        self.warn("rival", || format!("{conflict}; {hint}"));
+        self.live.report_conflict(conflict, interval);
+    }
+
+    /// A machine whose advertisements this one drops has the addresses.
+    pub(crate) fn incompatible_owner(
+        &mut self,
+        from: IpAddr,
+        cause: DropCause,
+        interval: Duration,
+    ) {
+        let (why, hint) = explain(cause);
+        let conflict =
+            format!("{from} has the addresses, but its advertisement is invalid: {why}; {hint}");
+        self.live.report_conflict(conflict, interval);
     }
 
     /// No backup has responded to a give-up.
@@ -133,7 +146,7 @@ fn explain(cause: DropCause) -> (&'static str, &'static str) {
         DropCause::Interval => ("its interval is 0", BROKEN),
         DropCause::Authentication => (
             "it uses authentication (a password), which is not supported",
-            "remove `authentication` from the peer, or both machines may become active",
+            "remove `authentication` from the peer",
         ),
         DropCause::Addresses => (
             "it has none of our addresses",

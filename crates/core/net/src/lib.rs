@@ -54,6 +54,8 @@ pub use relay::{
 };
 pub use socket::activation::ActivatedSocket;
 pub use socket::connected::Socket;
+#[cfg(target_os = "linux")]
+pub use socket::dial::begin_handshake;
 pub use socket::dial::{
     Dial, DialError, DialFuture, DirectDialer, connect, is_local, may_use_any_address,
     port_shortages, source_ip,

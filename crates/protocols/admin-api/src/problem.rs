@@ -52,6 +52,8 @@ keyword_enum! {
         BusyClient "busy-client",
         /// Several targets of a pool claim to be the primary.
         SeveralPrimaries "several-primaries",
+        /// Another machine has the addresses of a virtual router, and no election decides between the two.
+        RouterConflict "router-conflict",
         /// A listener that is an agent has no tunnel.
         AgentDisconnected "agent-disconnected",
         /// A node of the cluster is unreachable.

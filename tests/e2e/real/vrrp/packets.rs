@@ -172,7 +172,7 @@ def send(kind=0x31, router=7, count=1, interval=100, error=0, ttl=255, length=12
     };
     let a = lan.start(0, "a", "priority = 100");
     wait_role(&a, "active", "peer-silent");
-    send("send(ttl=254); send(router=8); send(count=0)");
+    send("send(ttl=254); send(router=8, ttl=254); send(count=0)");
     send(
         "send(error=1); send(kind=0x21); send(kind=0x32); send(count=9); send(interval=0); send(length=5)",
     );

@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use evenkeel_admin_api::Severity;
+
 use super::oracle::*;
 use super::*;
 use crate::process::helpers::run_cli_on;
@@ -53,6 +55,7 @@ fn a_machine_whose_advertisements_are_all_blocked_serves_and_reports_its_rival()
     let _b = start(&lan, 1, FAST, "");
     wait_log(&a, "the firewall allows IP protocol 112");
     wait_log(&a, "10.9.0.2 is active too");
+    wait_conflict(&a, Some("10.9.0.2 is active too"));
     assert_eq!((router(&a).role.as_str(), router(&a).takeovers), ("active", 1));
 }
 
@@ -126,9 +129,92 @@ fn a_peer_with_authentication_is_counted_and_logged_once() {
         assert!(router(&a).dropped.keys().eq(["authentication"]), "{:?}", router(&a));
         wait_log(&a, "from 10.9.0.2: it uses authentication");
         assert_eq!(a.stderr().matches("remove `authentication`").count(), 1);
-        // It defers to a peer with a password, which would not yield.
-        assert_eq!(router(&a).peer_priority, (kind == "PASS").then_some(255));
+        assert_eq!((router(&a).peer_priority, lan.has_address(0)), (Some(255), false), "{kind}");
     }
+}
+
+#[track_caller]
+fn wait_conflict(proxy: &Evenkeel, text: Option<&str>) {
+    wait_until(&format!("the conflict {text:?}"), WAIT_TIMEOUT, || {
+        let problems = proxy.admin.status().problems;
+        let conflict = problems.iter().find(|problem| problem.kind == "router-conflict");
+        match (conflict, text) {
+            (Some(found), Some(text)) => {
+                found.severity == Severity::Critical && found.message.contains(text)
+            }
+            (found, text) => found.is_none() && text.is_none(),
+        }
+    });
+}
+
+#[test]
+fn an_owner_with_other_settings_keeps_the_address_until_it_leaves() {
+    for (setting, hint) in
+        [("version = 2", "same `version`"), ("router_id = 8", "same `router_id`")]
+    {
+        let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
+        let owner = start(&lan, 1, Settings { priority: 255, ..SLOW }, "");
+        let config = fs::read_to_string(owner.config_path()).unwrap().replace("= 255", "= 50");
+        let kept = if setting.starts_with("version") { "router_id = 7\n" } else { "" };
+        owner.reload(config.replace("router_id = 7", &format!("{kept}{setting}")));
+        wait_until("the new settings", WAIT_TIMEOUT, || {
+            let seen = router(&owner);
+            (seen.role.as_str(), seen.priority, seen.takeovers) == ("active", 50, 2)
+        });
+
+        let newcomer = start(&lan, 0, SLOW, "");
+        wait_conflict(&newcomer, Some(hint));
+        lan.wait_adverts(0, 5);
+        assert_eq!(router(&newcomer).takeovers, 0, "{setting}");
+
+        owner.signal(signal::SIGTERM);
+        lan.wait_address(0, true);
+        wait_conflict(&newcomer, None);
+    }
+}
+
+#[test]
+#[ignore = "needs nft"]
+fn two_active_machines_are_a_problem_while_they_are_in_sync() {
+    need!("nft");
+    let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
+    let dir = TempDir::new();
+    let secret = dir.write("secret", &"s".repeat(32));
+    let sync = format!(
+        "[sync]\nbind = ':9910'\npeers = ['10.9.0.1:9910', '10.9.0.2:9910']\nsecret.file = '{}'",
+        secret.display()
+    );
+    let pair = [(0, 255), (1, 100)]
+        .map(|(host, priority)| start(&lan, host, Settings { priority, ..FAST }, &sync));
+
+    block(&lan.hosts[0], "224.0.0.18");
+    block(&lan.hosts[1], "224.0.0.18");
+    pair.iter().for_each(|machine| wait_conflict(machine, Some("is active too")));
+
+    assert!(lan.hosts[0].command("nft").arg("flush ruleset").status().unwrap().success());
+    pair.iter().for_each(|machine| wait_conflict(machine, None));
+}
+
+#[test]
+#[ignore = "needs keepalived"]
+fn keepalived_ignores_reports_and_learns_of_a_lost_pool_from_the_priority() {
+    need!("keepalived");
+    let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };
+    let server = lan.hosts[0].enter(|| std::net::TcpListener::bind("127.0.0.1:81")).unwrap();
+    let pools = "pools = ['app', 'other']\n[pool.other]\ntargets = ['127.0.0.1:82']\n\
+                 [pool.app]\ntargets = ['127.0.0.1:81']\nhealth.interval = '200ms'";
+    let a = start(&lan, 0, Settings { priority: 200, ..SLOW }, pools);
+    wait_role(&a, "active", "peer-silent");
+    let dir = TempDir::new();
+    let peer = keepalived(&lan.hosts[1], &dir, "10.9.0.100/24", "advert_int 1");
+    lan.wait_adverts(1, 8);
+    assert!(!lan.has_address(1));
+
+    drop(server);
+    wait_role(&a, "backup", "unfit");
+    assert_eq!(router(&a).priority, 2);
+    let log = (peer.stdout() + &peer.stderr()).to_lowercase();
+    assert!(log.contains("backup") && !log.contains("invalid") && !log.contains("wrong"), "{log}");
 }
 
 #[test]

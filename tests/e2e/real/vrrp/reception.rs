@@ -1,6 +1,7 @@
 //! Machines that still send, but receive nothing.
 
-use std::net::UdpSocket;
+use std::io::{Read, Write};
+use std::net::{TcpStream, UdpSocket};
 
 use super::oracle::*;
 use super::*;
@@ -159,4 +160,63 @@ fn a_pair_sends_no_stream_of_test_packets_into_a_firewall_that_drops_them() {
         let dropped: u32 = words.nth(1).unwrap().parse().unwrap();
         assert!(dropped <= 8, "{rules}");
     }
+}
+
+#[test]
+#[ignore = "needs nft"]
+fn a_machine_whose_firewall_drops_only_clients_gives_the_address_back() {
+    need!("nft");
+    need!("curl");
+    let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
+    let settings = Settings { preempt: false, ..SLOW };
+    drop_packets(&lan.hosts[1], "inet", "input", "tcp dport 80");
+    let b = start(&lan, 1, Settings { priority: 255, ..settings }, "");
+    wait_role(&b, "active", "peer-silent");
+    let a = start(&lan, 0, settings, "");
+    wait_heard(&a, 255);
+
+    lan.wait_responder("0");
+    assert_eq!(
+        router(&b).fault.as_deref(),
+        Some("its firewall drops the clients of the addresses")
+    );
+    lan.wait_adverts(1, 4);
+    assert_eq!((router(&a).fault, router(&b).takeovers), (None, 1));
+}
+
+#[test]
+fn connections_survive_a_pause_of_the_switch() {
+    let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
+    for cable in &lan.cables {
+        sysctl(&lan.switch, &format!("ipv6/conf/{cable}/disable_ipv6"), "1");
+    }
+    let server = lan.hosts[2].enter(|| std::net::TcpListener::bind("10.9.0.3:7")).unwrap();
+    let relay = "[listener.relay]\nbind = ':7'\nprotocol = 'tcp'\npool = 'echo'\n\
+                 [pool.echo]\ntargets = ['10.9.0.3:7']";
+    let settings = Settings { preempt: false, ..SLOW };
+    let a = start(&lan, 0, settings, relay);
+    wait_role(&a, "active", "peer-silent");
+    let b = start(&lan, 1, Settings { priority: 150, ..settings }, relay);
+    let mut client = lan.hosts[2].enter(|| TcpStream::connect((VIRTUAL_IP, 7))).unwrap();
+    client.write_all(b"a").unwrap();
+    let (mut relayed, _) = server.accept().unwrap();
+    wait_until("two neighbours of each", WAIT_TIMEOUT, || {
+        [0, 1].iter().all(|host| lan.ip(*host, "-4 neighbour").matches("lladdr").count() >= 2)
+    });
+
+    let set_ports = |state: &[&str]| {
+        for cable in &lan.cables {
+            lan.switch.ip(&[&["link", "set", cable], state].concat()).unwrap();
+        }
+    };
+    set_ports(&["nomaster"]);
+    wait_role(&a, "backup", "unfit");
+    set_ports(&["master", "br0"]);
+    wait_role(&a, "active", "peer-silent");
+
+    client.write_all(b"b").unwrap();
+    let mut received = [0; 2];
+    relayed.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    relayed.read_exact(&mut received).unwrap();
+    assert_eq!((&received, router(&b).role.as_str()), (b"ab", "backup"));
 }

@@ -187,6 +187,56 @@ fn the_address_follows_the_client_connections_of_a_tcp_listener() {
 }
 
 #[test]
+fn a_lost_pool_moves_the_address_beside_dead_ones_and_with_its_name() {
+    let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
+    lan.ip(2, &format!("address add {TARGET}/24 dev eth0"));
+    let _target = start_target(&lan);
+    let _wiki = lan.hosts[2].enter(|| Origin::start_on("b", "10.9.0.3:80".parse().unwrap(), 128));
+    // So many make the reports longer than a frame.
+    let dead = |number| {
+        format!("[site.'http://{number}.test:81']\ntargets = ['10.9.0.3:9']\nhealth = true\n")
+    };
+    let keys = format!(
+        "track = '*'\n{}[site.'http://wiki.test:81']\ntargets = ['10.9.0.3:80']\n\
+         [site.'http://shop.test:81']\nname = 'shop'\ntargets = ['{TARGET}:80']\nhealth.interval = '500ms'",
+        (0..150).map(dead).collect::<String>()
+    );
+    let a = lan.start_first(0, "a", &format!("priority = 200\n{keys}"));
+    let b = lan.start_advertising(SLOW_INTERVAL, 1, "b", &keys);
+    wait_heard(&b, 200);
+
+    lan.ip(0, &format!("route add unreachable {TARGET}"));
+    let reason = "it has lost pool shop, which 10.9.0.2 reaches";
+    assert!(a.wait_stderr(reason, 3 * WAIT_TIMEOUT).is_some(), "{}", a.stderr());
+    wait_role(&a, "backup", "unfit");
+    lan.wait_adverts(0, 12);
+    assert_eq!((router(&a).priority, router(&a).takeovers, router(&b).takeovers), (200, 1, 1));
+
+    lan.ip(0, &format!("route delete unreachable {TARGET}"));
+    wait_role(&b, "backup", "peer-preferred");
+}
+
+#[test]
+fn a_backup_tests_the_lost_target_of_a_tcp_listener_without_a_connection() {
+    // The kernel completes a handshake after 200 ms.
+    crate::stalls::retry_if_stalled(std::time::Duration::from_millis(200), || {
+        let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
+        let database = start_database(&lan);
+        let keys = "track = '*'\n[site.'http://wiki.test:81']\ntargets = ['10.9.0.3:80']";
+        let _wiki = lan.hosts[2].enter(|| TcpListener::bind("10.9.0.3:80")).unwrap();
+        let a = relaying_machine(&lan, 0, &format!("priority = 255\n{keys}"));
+        wait_role(&a, "active", "peer-silent");
+        let b = relaying_machine(&lan, 1, keys);
+        wait_heard(&b, 255);
+
+        lan.ip(0, &format!("route add unreachable {TARGET}"));
+        drop(lan.hosts[2].enter(|| TcpStream::connect(("10.9.0.1", 82))));
+        assert!(a.wait_stderr("it has lost pool db, which", 3 * WAIT_TIMEOUT).is_some());
+        assert_eq!(database.accept().unwrap_err().kind(), ErrorKind::WouldBlock);
+    });
+}
+
+#[test]
 fn an_unknown_name_in_track_is_a_fault() {
     let Ok(lan) = Lan::new(1) else { skip!("no network namespaces") };
     let a = lan.start(0, "a", "track = 'typo'");

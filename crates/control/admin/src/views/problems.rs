@@ -120,6 +120,10 @@ impl AppState {
                 let message = format!("This machine is unfit for virtual router {name}: {error}");
                 found.add(severity, ProblemKind::RouterFault, Some(name.as_str()), &message);
             }
+            if let Some(conflict) = router.conflict() {
+                let message = format!("Virtual router {name} has a conflict: {conflict}");
+                found.add(Critical, ProblemKind::RouterConflict, Some(name.as_str()), &message);
+            }
         }
         found.0
     }

@@ -157,15 +157,15 @@ fn a_give_up_needs_a_successor_but_a_stop_does_not() {
     let left = Some((ElectionRole::Backup, Reason::GivenUp));
 
     let (mut node, now) = active();
-    node.hand_over(false, now);
+    node.hand_over(Reason::GivenUp, false, now);
     assert_eq!(node.poll(node.due()), ElectionAction { advertise: Some(100), change: None });
     assert!(!node.has_given_up());
 
-    node.hand_over(false, node.due());
+    node.hand_over(Reason::GivenUp, false, node.due());
     assert_eq!(node.handle_advertisement(advertisement(50), node.due()).change, left);
 
     let (mut node, now) = active();
-    node.hand_over(true, now);
+    node.hand_over(Reason::GivenUp, true, now);
     assert_eq!(node.poll(node.due()).change, left);
 }
 
@@ -184,7 +184,8 @@ fn a_node_that_is_out_of_service_never_holds_the_addresses() {
 
 #[test]
 fn a_deaf_node_resigns_at_once_but_keeps_the_addresses_through_a_short_pause() {
-    let (mut node, now) = active();
+    let (mut node, since) = active();
+    let now = since + SECOND * 10;
     assert_eq!(node.set_availability(Availability::Deaf, now).advertise, Some(PRIORITY_RESIGN));
     assert_eq!(node.poll(now + SECOND * 4), ElectionAction::default());
     node.set_availability(Availability::Available, now + SECOND * 4);
@@ -312,8 +313,12 @@ fn whatever_happens_the_best_node_is_soon_the_only_active_one() {
     }
 }
 
-const CAREFUL: Preemption =
-    Preemption { is_blocked: false, is_unproven: false, delay: Duration::from_secs(5) };
+const CAREFUL: Preemption = Preemption {
+    is_blocked: false,
+    may_serve_less: false,
+    has_better_backup: false,
+    delay: Duration::from_secs(5),
+};
 
 #[test]
 fn the_addresses_stay_if_all_nodes_lose_and_regain_their_targets_within_the_delay() {
@@ -352,7 +357,7 @@ fn a_backup_that_knows_nothing_of_its_targets_replaces_only_a_silent_node() {
         node.handle_advertisement(advertisement(PRIORITY_UNFIT), SECOND * tick);
     }
 
-    assert_eq!(node.rank(), Rank::Challenging);
+    assert!(node.is_challenging());
     assert_eq!(node.due().as_millis(), 22_609);
 }
 

@@ -63,9 +63,9 @@ impl Membership {
         self.shared.group.lock().election().clone()
     }
 
-    /// See [`Group::is_departing`].
-    pub(crate) fn is_departing(&self) -> bool {
-        self.shared.group.lock().is_departing()
+    /// Reads from the group.
+    pub(crate) fn read<T>(&self, read: impl FnOnce(&Group) -> T) -> T {
+        read(&self.shared.group.lock())
     }
 
     /// Changes the group at the current time, and wakes its members.

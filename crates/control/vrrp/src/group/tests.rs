@@ -6,14 +6,23 @@ use crate::election::ElectionConfig;
 
 const SECOND: Duration = Duration::from_secs(1);
 const NOW: Duration = Duration::from_secs(10);
+const PEER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 2));
 
 fn names() -> [RouterName; 2] {
     ["inner", "outer"].map(|name| RouterName::new(name).unwrap())
 }
 
 fn report(availability: Availability) -> Report {
-    let preemption = Preemption::default();
-    Report { tally: Tally::default(), preemption, availability, group_size: 2, drains: true }
+    Report {
+        tally: Tally::default(),
+        pools: Arc::default(),
+        is_testing: false,
+        delay: Duration::ZERO,
+        may_drop_clients: false,
+        availability,
+        group_size: 2,
+        drains: true,
+    }
 }
 
 fn advertisement(priority: u8, is_higher: bool) -> PeerAdvertisement {
@@ -45,7 +54,7 @@ fn active() -> Group {
 #[test]
 fn a_better_machine_on_one_network_takes_all_addresses() {
     let mut group = active();
-    group.handle_advertisement(&names()[1], advertisement(200, false), NOW);
+    group.handle_advertisement(&names()[1], PEER, advertisement(200, false), NOW);
     assert_action(&mut group, None, Some(ElectionRole::Backup));
 }
 
@@ -54,13 +63,13 @@ fn only_the_first_member_that_hears_a_rival_breaks_the_tie() {
     let [inner, outer] = names();
     let mut group = active();
     for second in 0..5 {
-        group.handle_advertisement(&outer, advertisement(100, true), NOW + SECOND * second);
-        group.handle_advertisement(&inner, advertisement(100, false), NOW + SECOND * second);
+        group.handle_advertisement(&outer, PEER, advertisement(100, true), NOW + SECOND * second);
+        group.handle_advertisement(&inner, PEER, advertisement(100, false), NOW + SECOND * second);
         assert_action(&mut group, Some(100), None);
     }
 
     for second in 5..8 {
-        group.handle_advertisement(&outer, advertisement(100, true), NOW + SECOND * second);
+        group.handle_advertisement(&outer, PEER, advertisement(100, true), NOW + SECOND * second);
     }
     assert_action(&mut group, None, Some(ElectionRole::Backup));
 }
@@ -93,7 +102,7 @@ fn the_group_resigns_once_all_members_are_drained() {
     group.handle_drained(&inner, NOW);
     assert_action(&mut group, Some(PRIORITY_RESIGN), None);
 
-    group.handle_advertisement(&outer, advertisement(100, false), NOW);
+    group.handle_advertisement(&outer, PEER, advertisement(100, false), NOW);
     assert_action(&mut group, None, Some(ElectionRole::Backup));
     assert!(group.election().has_given_up() && !group.is_departing());
 }

@@ -1,22 +1,26 @@
 //! Collects what a node knows about its own fitness, for its group and for the status.
 
-use tracing::info;
+use std::sync::Arc;
 
 use super::RouterNode;
 use crate::election::Availability;
 use crate::fitness;
-use crate::group::Report;
 use crate::group::membership::Membership;
+use crate::group::{Group, Report};
+use crate::reception::Admission;
 use crate::score::Tally;
+use crate::standing::PoolId;
 
 impl RouterNode {
     pub(super) fn report(&self) -> Report {
         let snapshot = self.registry.snapshot();
         let reachability = self.reachability.borrow();
+        let admission = self.reception.borrow().admission;
 
         let mut tally = Tally {
             pools: fitness::served_pools(&self.router, &snapshot, &reachability.pools),
-            serves_nothing: fitness::unfit_reason(&self.registry).is_some(),
+            serves_nothing: fitness::unfit_reason(&self.registry).is_some()
+                || admission == Admission::Drops,
             ..Tally::default()
         };
         if !self.router.check.is_empty() {
@@ -27,7 +31,10 @@ impl RouterNode {
         let routers = snapshot.config.routers.iter();
         Report {
             tally,
-            preemption: reachability.preemption,
+            pools: Arc::clone(&reachability.records),
+            is_testing: reachability.is_testing,
+            delay: reachability.delay,
+            may_drop_clients: admission != Admission::Admits,
             availability: self.availability(),
             group_size: routers.filter(|other| group.is_some() && other.group == *group).count(),
             drains: !self.router.drain_timeout.is_zero(),
@@ -36,28 +43,31 @@ impl RouterNode {
 
     /// Tells the group how much this router can serve, and shows a fault in the status.
     pub(super) fn send_report(&self, membership: &Membership) {
-        let unfit_reason = self.unfit_reason();
-        self.live.update(|status| status.error.clone_from(&unfit_reason));
+        self.live.update(|status| status.error = self.unfit_reason());
 
-        let before = membership.election().priority();
         let report = self.report();
         membership.modify(|group, now| group.handle_report(&self.name, report, now));
+    }
 
-        // The loss of some pools of `"*"` is no fault of this machine, so only the log names it.
-        let priority = membership.election().priority();
-        let reachability = self.reachability.borrow();
-        if priority < before
-            && unfit_reason.is_none()
-            && let Some((pool, _)) = reachability.pools.iter().find(|(_, is_reached)| !**is_reached)
-        {
-            info!("vrrp {}: priority {priority}, since pool {pool} cannot be reached", self.name);
-        }
+    /// Names the pool for which this machine has handed the addresses over, if it has.
+    pub(super) fn handover_reason(&self, membership: &Membership) -> Option<String> {
+        let successor = membership.read(Group::successor)?;
+        let snapshot = self.registry.snapshot();
+        let is_regained =
+            |name| [PoolId::of(name), PoolId::of_share(name)].contains(&successor.pool);
+
+        let pool = snapshot.pools.keys().find(|name| is_regained(name))?;
+        Some(format!("it has lost pool {pool}, which {} reaches", successor.address))
     }
 
     /// Why this machine should not have the addresses.
     pub(super) fn unfit_reason(&self) -> Option<String> {
-        if *self.is_deaf.borrow() {
+        let reception = *self.reception.borrow();
+        if reception.is_deaf {
             return Some(format!("it receives nothing on {}", self.router.interface));
+        }
+        if reception.admission == Admission::Drops {
+            return Some("its firewall drops the clients of the addresses".to_owned());
         }
 
         fitness::unfit_reason(&self.registry)
@@ -69,7 +79,7 @@ impl RouterNode {
     fn availability(&self) -> Availability {
         if self.router.check_required && self.check_error.borrow().is_some() {
             Availability::OutOfService
-        } else if *self.is_deaf.borrow() {
+        } else if self.reception.borrow().is_deaf {
             Availability::Deaf
         } else {
             Availability::Available

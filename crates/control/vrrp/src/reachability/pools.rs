@@ -8,7 +8,9 @@ use evenkeel_config::{Protocol, VirtualRouter};
 use evenkeel_state::{Pool, Snapshot, Target, TargetStatus, used_pools};
 use evenkeel_types::{DialAddr, PoolName};
 
-use crate::fitness::{ALL_POOLS, named_pools};
+use super::connection_test::TestKind;
+use crate::fitness::{ALL_POOLS, named_pools, shortage};
+use crate::standing::PoolState;
 
 /// Covers one connection test and the pause after it.
 const MIN_PREEMPT_DELAY: Duration = Duration::from_millis(1900);
@@ -18,8 +20,9 @@ const MAX_PREEMPT_DELAY: Duration = Duration::from_secs(15);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Method {
     Probes,
-    ConnectionTest,
-    ClientConnections,
+    Test(TestKind),
+    /// By the status of its targets alone, as for agents.
+    Availability,
 }
 
 /// A pool of which the machine should reach at least one target.
@@ -29,21 +32,55 @@ pub(super) struct WatchedPool {
     pub(super) method: Method,
     /// Those that are meant to serve.
     pub(super) targets: Vec<Arc<Target>>,
+    /// The time within which all machines notice a change of it.
+    pub(super) delay: Duration,
+    pub(super) has_available_target: bool,
+    pub(super) is_down_by_probes: bool,
+    /// It is named, and has no available target.
+    pub(super) is_short: bool,
+    /// Whether it has less than `min_available_percent` of its targets, if that counts.
+    pub(super) is_below_share: Option<bool>,
 }
 
 impl WatchedPool {
+    /// A pool that the router does not name.
+    fn new(pool: &Pool, method: Method, targets: Vec<Arc<Target>>) -> Self {
+        let is_down_by_probes = method == Method::Probes
+            && !targets.is_empty()
+            && targets.iter().all(|one| is_down(one));
+        Self {
+            is_named: false,
+            method,
+            targets,
+            delay: delay_for(probe_interval(pool)),
+            has_available_target: pool.available() > 0,
+            is_down_by_probes,
+            is_short: false,
+            is_below_share: None,
+        }
+    }
+
     /// Whether a target has passed a probe or served a client, and still works.
     pub(super) fn has_proven_target(&self) -> bool {
         self.targets.iter().any(|target| target.status() == TargetStatus::Available)
     }
 
-    pub(super) fn fails_all_probes(&self) -> bool {
-        let mut statuses = self.targets.iter().map(|target| target.status());
-        statuses.all(|status| matches!(status, TargetStatus::Down(_) | TargetStatus::Unresolved))
+    /// What the latest probe of each target shows.
+    pub(super) fn state_by_probes(&self) -> PoolState {
+        let state = |target: &Arc<Target>| match (target.status(), target.live.has_failed_probe()) {
+            (TargetStatus::Unknown, _) => PoolState::Untested,
+            (TargetStatus::Unresolved, _) | (TargetStatus::Down(_), true) => PoolState::Lost,
+            (TargetStatus::Down(_), false) | (_, true) => PoolState::Failing,
+            (_, false) => PoolState::Reached,
+        };
+
+        let states: Vec<PoolState> = self.targets.iter().map(state).collect();
+        let best_first = [PoolState::Reached, PoolState::Failing, PoolState::Untested];
+        best_first.into_iter().find(|state| states.contains(state)).unwrap_or(PoolState::Lost)
     }
 }
 
-/// The watched pools, except for the named ones that `fitness` judges.
+/// The pools that the router names, and those for which `"*"` stands.
 pub(super) fn watched(
     router: &VirtualRouter,
     snapshot: &Snapshot,
@@ -54,42 +91,60 @@ pub(super) fn watched(
     }
 
     let usage = Usage::of(snapshot);
-    let mut judged = HashSet::new();
-    for pool in named_pools(router, snapshot) {
-        // `fitness` counts on the emergency target of a named pool.
-        if pool.config.emergency.is_some() {
-            continue;
-        }
-
-        judged.insert(pool.name());
-        if let Some(method) = usage.method(pool).filter(|method| *method != Method::Probes) {
-            let targets = serving_targets(pool, is_direct);
-            watched.insert(pool.name().clone(), WatchedPool { is_named: true, method, targets });
+    for pool in implied_pools(router, snapshot) {
+        if let Some(method) = usage.method(pool) {
+            let targets = serving_targets(pool, is_remote);
+            watched.insert(pool.name().clone(), WatchedPool::new(pool, method, targets));
         }
     }
 
-    for pool in implied_pools(router, snapshot).filter(|pool| !judged.contains(pool.name())) {
-        if let Some(method) = usage.method(pool) {
-            let targets = serving_targets(pool, is_remote);
-            watched.insert(pool.name().clone(), WatchedPool { is_named: false, method, targets });
-        }
+    for pool in named_pools(router, snapshot) {
+        // A named pool is served by its emergency target, so only `"*"` can make it count as lost.
+        let has_emergency = pool.config.emergency.is_some();
+        let mut named = match watched.remove(pool.name()) {
+            Some(implied) if has_emergency => implied,
+            _ => {
+                let method = usage.method(pool).filter(|_| !has_emergency);
+                WatchedPool { is_named: true, ..with_all_targets(pool, method) }
+            }
+        };
+
+        let percent = router.min_available_percent;
+        named.is_short = shortage(pool, 0).is_some();
+        named.is_below_share = (percent > 0).then(|| shortage(pool, percent).is_some());
+        watched.insert(pool.name().clone(), named);
     }
     watched
 }
 
-/// The time within which all machines notice a fault that they share.
+/// The time within which all machines notice a fault of the whole machine that they share.
 pub(super) fn preempt_delay(router: &VirtualRouter, snapshot: &Snapshot) -> Duration {
     let pools = named_pools(router, snapshot).into_iter().chain(implied_pools(router, snapshot));
-    let intervals = pools.map(|pool| pool.config.health.as_ref().map(|health| health.interval));
     let of_check = (!router.check.is_empty()).then_some(router.check_interval);
     // The machines of a group may lose an interface together.
     let of_group = router.group.as_ref().map(|_| Duration::ZERO);
-    let longest = intervals.map(Option::unwrap_or_default).chain(of_check).chain(of_group).max();
+    let longest = pools.map(|pool| probe_interval(pool)).chain(of_check).chain(of_group).max();
 
-    // The probes and checks of two machines are up to one interval and its jitter apart.
-    longest.map_or(Duration::ZERO, |interval| {
-        (interval * 7 / 5).clamp(MIN_PREEMPT_DELAY, MAX_PREEMPT_DELAY)
-    })
+    longest.map_or(Duration::ZERO, |interval| delay_for(interval).min(MAX_PREEMPT_DELAY))
+}
+
+/// The probes and checks of two machines are up to one interval and its jitter apart.
+fn delay_for(interval: Duration) -> Duration {
+    (interval * 7 / 5).max(MIN_PREEMPT_DELAY)
+}
+
+fn probe_interval(pool: &Pool) -> Duration {
+    pool.config.health.as_ref().map_or(Duration::ZERO, |health| health.interval)
+}
+
+/// A pool with all targets that the method can judge. Agents cannot be tested.
+fn with_all_targets(pool: &Pool, method: Option<Method>) -> WatchedPool {
+    let targets = serving_targets(pool, |_| true);
+    let method = match method {
+        Some(Method::Test(_)) if !targets.iter().all(|target| is_direct(target)) => None,
+        method => method,
+    };
+    WatchedPool::new(pool, method.unwrap_or(Method::Availability), targets)
 }
 
 /// Which kinds of listeners use the pools.
@@ -127,9 +182,9 @@ impl<'s> Usage<'s> {
         if pool.config.health.is_some() {
             Some(Method::Probes)
         } else if self.by_tcp.contains(name) {
-            Some(Method::ClientConnections)
+            Some(Method::Test(TestKind::Handshake))
         } else if self.used.contains(name) && !self.without_connections.contains(name) {
-            Some(Method::ConnectionTest)
+            Some(Method::Test(TestKind::Connection))
         } else {
             None
         }
@@ -162,6 +217,10 @@ fn serving_targets(pool: &Pool, is_wanted: fn(&Target) -> bool) -> Vec<Arc<Targe
         !is_withdrawn && !target.emergency && !target.is_staged()
     };
     pool.targets.iter().filter(|target| is_wanted(target) && is_serving(target)).cloned().collect()
+}
+
+fn is_down(target: &Target) -> bool {
+    matches!(target.status(), TargetStatus::Down(_) | TargetStatus::Unresolved)
 }
 
 fn is_direct(target: &Target) -> bool {

@@ -3,12 +3,12 @@
 
 use std::collections::BTreeSet;
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 
-use evenkeel_net::netlink::route;
+use evenkeel_net::netlink::route::{self, Route};
 use evenkeel_net::{Neighbour, PacketSocket};
-use evenkeel_state::uptime;
+use evenkeel_state::{Registry, uptime};
 
 use super::silence::Silence;
 use crate::announce::solicitation;
@@ -22,6 +22,13 @@ const MAX_WITNESSES: usize = 16;
 const RECOVERY_WINDOW: Duration = Duration::from_millis(2500);
 /// How often a backup makes itself known to the active machine.
 const INTRODUCTION_INTERVAL: Duration = Duration::from_secs(30);
+/// How many targets a backup considers as witnesses.
+const MAX_WITNESS_TARGETS: usize = 4;
+/// Addresses for documentation, which only the default routes cover (RFC 5737, RFC 3849).
+const REMOTE_ADDRESSES: [IpAddr; 2] = [
+    IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1)),
+    IpAddr::V6(Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1)),
+];
 
 #[derive(Default)]
 pub(super) struct LinkTest {
@@ -40,14 +47,22 @@ impl LinkTest {
         self.silence.is_deafness()
     }
 
-    pub(super) fn handle_advertisement(&mut self, station: &Station, sender: IpAddr) {
+    pub(super) fn handle_advertisement(
+        &mut self,
+        station: &Station,
+        registry: &Registry,
+        sender: IpAddr,
+    ) {
         self.end_silence();
 
-        // A backup sends nothing else. Resolving the sender makes each a witness of the other.
+        // A backup may send nothing else. Resolving the sender makes each a witness of the other. With
+        // further witnesses, a backup can tell a pause of the network from the end of its peer.
         let now = uptime();
         if now >= self.next_introduction {
             self.next_introduction = now + INTRODUCTION_INTERVAL;
-            let _ = route::neighbour(station.interface.index(), sender);
+            for neighbour in next_hops(station, registry).into_iter().chain([sender]) {
+                let _ = route::neighbour(station.interface.index(), neighbour);
+            }
         }
     }
 
@@ -98,6 +113,21 @@ impl LinkTest {
         self.silence.end();
         self.witnesses.clear();
     }
+}
+
+/// The default gateway on the interface, and the neighbours that lead to a few targets.
+fn next_hops(station: &Station, registry: &Registry) -> BTreeSet<IpAddr> {
+    let snapshot = registry.snapshot();
+    let targets = snapshot.pools.values().flat_map(|pool| pool.targets.iter());
+    let ips = targets.flat_map(|target| target.resolved()).map(std::net::SocketAddr::ip);
+    let remote = ips.filter(|ip| !ip.is_loopback()).take(MAX_WITNESS_TARGETS);
+
+    let next_hop = |ip: IpAddr| {
+        let route = Route::to(ip).ok().filter(|route| route.link == station.interface.index())?;
+        route.gateway.or((!REMOTE_ADDRESSES.contains(&ip)).then_some(ip))
+    };
+    let hops = remote.chain(REMOTE_ADDRESSES).filter_map(next_hop);
+    hops.filter(|ip| ip.is_ipv4() == station.own.is_ipv4()).collect()
 }
 
 /// The neighbours to ask; none if there are too few.

@@ -8,6 +8,8 @@ pub(crate) const TICK: Duration = Duration::from_millis(250);
 const TICKS_BEFORE_TESTS: u32 = 5;
 /// With the default interval, a deaf backup knows that before it would take over.
 const TICKS_BEFORE_DEAFNESS: u32 = 11;
+/// The shortest silence that counts as deafness.
+pub(crate) const DEAFNESS_TIME: Duration = TICK.saturating_mul(TICKS_BEFORE_DEAFNESS);
 
 /// The number of ticks since something has arrived.
 #[derive(Debug, Clone, Copy, Default)]

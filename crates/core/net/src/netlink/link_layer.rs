@@ -6,7 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::{AsFd, OwnedFd};
 use std::time::Duration;
 
-use libc::{BPF_ABS, BPF_B, BPF_H, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET};
+use libc::{
+    BPF_ABS, BPF_B, BPF_H, BPF_IND, BPF_JEQ, BPF_JMP, BPF_JSET, BPF_LD, BPF_LDX, BPF_MSH, BPF_RET,
+};
 use socket2::{Domain, InterfaceIndexOrAddress, Protocol, SockAddr, SockFilter, Socket, Type};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
@@ -168,19 +170,49 @@ pub struct PacketTap {
 impl PacketTap {
     /// Opens it for the family of `address`.
     pub fn open(interface: &Interface, protocol: u8, address: IpAddr) -> io::Result<Self> {
+        Self::with_condition(interface, protocol, address, Vec::new())
+    }
+
+    /// Opens it for the TCP segments with a SYN, in both directions, and the family of `address`.
+    pub fn for_handshakes(interface: &Interface, address: IpAddr) -> io::Result<Self> {
+        const TCP: u8 = 6;
+        const FLAGS_OFFSET: u32 = 13;
+        const SYN: u32 = 2;
+
+        let header_length = if address.is_ipv4() {
+            SockFilter::new((BPF_LDX | BPF_B | BPF_MSH) as u16, 0, 0, 0)
+        } else {
+            SockFilter::new(BPF_LDX as u16, 0, 0, 40)
+        };
+        let flags = SockFilter::new((BPF_LD | BPF_B | BPF_IND) as u16, 0, 0, FLAGS_OFFSET);
+        let has_syn = SockFilter::new((BPF_JMP | BPF_JSET) as u16, 0, 1, SYN);
+        Self::with_condition(interface, TCP, address, vec![header_length, flags, has_syn])
+    }
+
+    /// `condition` rejects a packet by skipping one instruction at its end.
+    fn with_condition(
+        interface: &Interface,
+        protocol: u8,
+        address: IpAddr,
+        condition: Vec<SockFilter>,
+    ) -> io::Result<Self> {
         let is_ipv4 = address.is_ipv4();
         let ether_type = if is_ipv4 { libc::ETH_P_IP } else { libc::ETH_P_IPV6 };
         let protocol_offset = if is_ipv4 { 9 } else { 6 };
+        let further = condition.len() as u8;
+
+        let mut program = vec![
+            SockFilter::new((BPF_LD | BPF_H | BPF_ABS) as u16, 0, 0, ETHER_TYPE),
+            SockFilter::new((BPF_JMP | BPF_JEQ) as u16, 0, further + 3, ether_type.cast_unsigned()),
+            SockFilter::new((BPF_LD | BPF_B | BPF_ABS) as u16, 0, 0, protocol_offset),
+            SockFilter::new((BPF_JMP | BPF_JEQ) as u16, 0, further + 1, protocol.into()),
+        ];
+        program.extend(condition);
+        program.push(SockFilter::new(BPF_RET as u16, 0, 0, u32::MAX));
+        program.push(SockFilter::new(BPF_RET as u16, 0, 0, 0));
 
         let socket = Socket::new(Domain::PACKET, Type::DGRAM.nonblocking(), None)?;
-        socket.attach_filter(&[
-            SockFilter::new((BPF_LD | BPF_H | BPF_ABS) as u16, 0, 0, ETHER_TYPE),
-            SockFilter::new((BPF_JMP | BPF_JEQ) as u16, 0, 3, ether_type.cast_unsigned()),
-            SockFilter::new((BPF_LD | BPF_B | BPF_ABS) as u16, 0, 0, protocol_offset),
-            SockFilter::new((BPF_JMP | BPF_JEQ) as u16, 0, 1, protocol.into()),
-            SockFilter::new(BPF_RET as u16, 0, 0, u32::MAX),
-            SockFilter::new(BPF_RET as u16, 0, 0, 0),
-        ])?;
+        socket.attach_filter(&program)?;
         // Only a socket for all types comes before the filters of the interface.
         socket.bind(&raw::link_address(interface.index(), libc::ETH_P_ALL as u16)?)?;
         Ok(Self { socket, is_ipv4 })

@@ -155,13 +155,33 @@ pub async fn connect(to: &Destination) -> Result<Socket, DialError> {
     }
 }
 
+/// Tests whether an address of the target responds to a SYN. The final ACK is withheld and the
+/// connection is reset, as in a TCP check of HAProxy, so the server program sees no connection. The
+/// kernel sends that ACK by itself if this thread is delayed for 200 ms.
+///
+/// # Errors
+/// As for [`connect`].
+#[cfg(target_os = "linux")]
+pub async fn begin_handshake(to: &Destination) -> Result<(), DialError> {
+    let DialAddr::Addresses(addresses) = to.addr() else { return connect(to).await.map(drop) };
+
+    let prepare = |socket: &RawSocket| {
+        socket.set_tcp_quickack(false)?;
+        socket.set_linger(Some(Duration::ZERO))
+    };
+    connect_any(addresses, to, prepare).await.map(drop)
+}
+
+/// Sets further options of a socket before it connects.
+type Prepare = fn(&RawSocket) -> io::Result<()>;
+
 async fn connect_once(to: &Destination) -> Result<Socket, DialError> {
     let socket = match to.addr() {
         DialAddr::Unix(path) => match timeout(to.timeout(), connect_unix(path)).await {
             Some(connected) => connected?,
             None => return Err(Reason::ConnectTimeout.into()),
         },
-        DialAddr::Addresses(addresses) => connect_any(addresses, to).await?,
+        DialAddr::Addresses(addresses) => connect_any(addresses, to, |_| Ok(())).await?,
         // An agent is only reachable through the tunnel that it opened.
         DialAddr::Agent(_) => return Err(Reason::AgentGone.into()),
     };
@@ -169,7 +189,11 @@ async fn connect_once(to: &Destination) -> Result<Socket, DialError> {
     Ok(socket)
 }
 
-async fn connect_any(addresses: &[SocketAddr], to: &Destination) -> Result<Socket, DialError> {
+async fn connect_any(
+    addresses: &[SocketAddr],
+    to: &Destination,
+    prepare: Prepare,
+) -> Result<Socket, DialError> {
     let end = Instant::now() + to.timeout();
     let mut last = DialError::from(Reason::NotResolved);
     for (index, address) in failed_addrs::sorted(addresses).iter().enumerate() {
@@ -177,7 +201,7 @@ async fn connect_any(addresses: &[SocketAddr], to: &Destination) -> Result<Socke
         let share = left / u32::try_from(addresses.len() - index).unwrap_or(u32::MAX).max(1);
         // With a single address there is nothing to reorder, so nothing is recorded.
         let attempt = (addresses.len() > 1).then(|| DialAttempt::new(*address));
-        let result = timeout(share, connect_ip(*address, to)).await;
+        let result = timeout(share, connect_ip(*address, to, prepare)).await;
         let result = result.unwrap_or_else(|| Err(Reason::ConnectTimeout.into()));
         if let Some(attempt) = attempt {
             attempt.finish(result.as_ref().err().map(|error| error.reason));
@@ -190,7 +214,11 @@ async fn connect_any(addresses: &[SocketAddr], to: &Destination) -> Result<Socke
     Err(last)
 }
 
-async fn connect_ip(address: SocketAddr, to: &Destination) -> Result<Socket, DialError> {
+async fn connect_ip(
+    address: SocketAddr,
+    to: &Destination,
+    prepare: Prepare,
+) -> Result<Socket, DialError> {
     let socket =
         sys::socket::open(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     fd_reserve::allow(&socket)?;
@@ -207,6 +235,7 @@ async fn connect_ip(address: SocketAddr, to: &Destination) -> Result<Socket, Dia
     }
     socket.set_tcp_nodelay(true)?;
     socket.set_keepalive(true)?;
+    prepare(&socket)?;
     start_connect(&socket, &address.into()).map_err(|error| route_error(error, address))?;
 
     let socket = Socket::new(socket.into())?.connected().await?;

@@ -4,11 +4,16 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use evenkeel_types::{Reason, RouterName};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
+
+use crate::clock::uptime;
+
+/// A conflict outlasts its latest sign by at least this time.
+const MIN_CONFLICT_TIME: Duration = Duration::from_secs(5);
 
 /// A machine's role in a virtual router.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -141,6 +146,8 @@ impl RouterStatus {
 #[derive(Debug)]
 pub struct RouterLive {
     status: Mutex<RouterStatus>,
+    /// The latest conflict with another machine, and the uptime at which it counts as ended.
+    conflict: Mutex<Option<(String, Duration)>>,
     /// Notified to make this machine give the addresses up.
     pub give_up: Notify,
     /// It has given up the addresses on request, and not held them since. Unlike the reason in its
@@ -156,6 +163,19 @@ impl RouterLive {
     /// A copy of its status.
     pub fn status(&self) -> RouterStatus {
         self.lock().clone()
+    }
+
+    /// Records that another machine has the addresses without an election. The report must be
+    /// repeated at about this interval while the conflict lasts.
+    pub fn report_conflict(&self, what: String, interval: Duration) {
+        let ends = uptime() + MIN_CONFLICT_TIME.max(interval * 3);
+        *self.conflict.lock() = Some((what, ends));
+    }
+
+    /// The current conflict with another machine, if there is one.
+    pub fn conflict(&self) -> Option<String> {
+        let conflict = self.conflict.lock().clone();
+        conflict.filter(|(_, ends)| uptime() < *ends).map(|(what, _)| what)
     }
 
     /// Makes this machine give the addresses up.
@@ -205,6 +225,7 @@ impl VirtualRouters {
         };
         let live = Arc::new(RouterLive {
             status: Mutex::new(status),
+            conflict: Mutex::new(None),
             give_up: Notify::new(),
             has_given_up: AtomicBool::new(false),
             is_handed_over: AtomicBool::new(false),

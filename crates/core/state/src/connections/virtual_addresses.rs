@@ -1,5 +1,6 @@
 //! The connections to virtual addresses (VRRP), which must end before their address moves.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -15,6 +16,8 @@ use super::{
 pub(super) struct AddressTable {
     entries: IdMap<u64, Entry>,
     leaving: Vec<IpAddr>,
+    /// How many connections each address has had.
+    opened: BTreeMap<IpAddr, u64>,
 }
 
 #[derive(Debug)]
@@ -40,6 +43,7 @@ impl ConnectionGuard {
         let Some(all) = &self.all else { return };
         let mut table = lock(&all.by_address[usize::from(self.worker)]);
 
+        *table.opened.entry(address).or_default() += 1;
         let leaving = if table.leaving.contains(&address) { IS_LEAVING } else { 0 };
         self.flags.fetch_or(IS_VIRTUAL | leaving, Relaxed);
         table
@@ -75,7 +79,15 @@ impl Connections {
         self.any_at(addresses, |_| true)
     }
 
-    /// Whether one of them has opened, or begun a request, since [`Connections::begin_leaving`].
+    /// How many connections these virtual addresses have had so far.
+    pub fn opened_at(&self, addresses: &[IpAddr]) -> u64 {
+        let count = |table: &AddressTable| -> u64 {
+            addresses.iter().filter_map(|address| table.opened.get(address)).sum()
+        };
+        self.by_address.iter().map(|table| count(&lock(table))).sum()
+    }
+
+    /// Whether a connection to them has opened, or begun a request, since [`Connections::begin_leaving`].
     pub fn has_recent_at(&self, addresses: &[IpAddr]) -> bool {
         self.any_at(addresses, |entry| entry.earlier_requests != Some(entry.state.requests.read()))
     }

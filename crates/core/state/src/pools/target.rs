@@ -392,6 +392,7 @@ pub struct TargetLive {
     has_new_report: AtomicBool,
     /// See [`Target::is_slow`].
     pub(crate) is_slow: AtomicBool,
+    has_failed_probe: AtomicBool,
     /// The uptime in seconds from which a bad response is an event again.
     next_bad_response_event_s: AtomicU64,
     pub(crate) down_signal: DownSignal,
@@ -427,6 +428,7 @@ impl TargetLive {
             report: ArcSwapOption::empty(),
             has_new_report: AtomicBool::new(false),
             is_slow: AtomicBool::new(false),
+            has_failed_probe: AtomicBool::new(false),
             next_bad_response_event_s: AtomicU64::new(0),
             inherited: OnceLock::new(),
             down_signal: DownSignal::default(),
@@ -517,6 +519,16 @@ impl TargetLive {
         if self.is_slow.swap(is_slow, SeqCst) != is_slow && (is_slow || self.is_down()) {
             self.has_new_report.store(true, SeqCst);
         }
+    }
+
+    /// Records whether the last probe has failed.
+    pub fn set_failed_probe(&self, has_failed: bool) {
+        self.has_failed_probe.store(has_failed, Relaxed);
+    }
+
+    /// Whether the last probe has failed. It takes several to change the target's status.
+    pub fn has_failed_probe(&self) -> bool {
+        self.has_failed_probe.load(Relaxed)
     }
 
     /// Whether probes find it down.

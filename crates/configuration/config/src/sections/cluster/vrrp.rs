@@ -159,7 +159,7 @@ fn hint_at_low_priority(reader: &Reader<'_, VrrpKeys>, priority: u8) {
         && (reader.has(VRRP.pools) || reader.has(VRRP.track) || reader.has(VRRP.group))
     {
         let message = format!(
-            "a machine that has lost some of its pools advertises a priority of up to {limit}, \
+            "a machine with a fault advertises a priority of up to {limit}, \
              and may keep the addresses from this one"
         );
         let advice = format!("use priorities above {limit} on all machines");

@@ -35,8 +35,7 @@ pub(crate) fn hint_at_missing_probes(
             "this virtual router tracks pools without `health` ({listed}), so a machine notices \
              that it has lost one only after clients have failed, and never for UDP"
         );
-        let advice = "set `health` in these pools; without it, a backup cannot tell whether it \
-            reaches the targets of a TCP listener";
+        let advice = "set `health` in these pools";
         cx.hint(&placed.position, message, advice);
     }
 }
