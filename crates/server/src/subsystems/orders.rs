@@ -3,6 +3,7 @@
 
 mod bans;
 mod file;
+mod pauses;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -14,7 +15,7 @@ use evenkeel_admin::{FleetControl, describe_order};
 use evenkeel_config::{AffinitySource, Config};
 use evenkeel_fleet::Node;
 use evenkeel_net::task::spawn_blocking;
-use evenkeel_state::{PrimaryChoice, unix_time};
+use evenkeel_state::{DatedOrder, PrimaryChoice, unix_time};
 use evenkeel_telemetry::humanize::{age, cause};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -62,6 +63,8 @@ pub(crate) struct OrderStore {
     /// The generated secret is stored, or must be.
     has_secret: AtomicBool,
     is_closed: AtomicBool,
+    /// The pauses that an earlier process has left.
+    restored_pauses: Mutex<Vec<DatedOrder>>,
 }
 
 #[derive(Debug, Default)]
@@ -79,7 +82,7 @@ impl OrderStore {
         fleet: Option<Arc<Node>>,
         is_program: bool,
     ) -> Self {
-        let (writer, last_error, has_secret, is_closed) = Default::default();
+        let (writer, last_error, has_secret, is_closed, restored_pauses) = Default::default();
         Self {
             balancer: Arc::clone(balancer),
             fleet,
@@ -88,6 +91,7 @@ impl OrderStore {
             last_error,
             has_secret,
             is_closed,
+            restored_pauses,
         }
     }
 
@@ -113,7 +117,11 @@ impl OrderStore {
                 }
             }
         } else {
+            orders.retain(|one| pauses::time_left(one) != Some(Duration::ZERO));
             registry.orders().restore(&orders);
+            orders.retain(|one| pauses::time_left(one).is_some());
+            *self.restored_pauses.lock() = orders;
+
             for (pool, choice) in primaries {
                 registry
                     .orders()
@@ -279,6 +287,9 @@ impl OrderStore {
 impl Subsystem for Arc<OrderStore> {
     fn run<'f>(&'f mut self, tasks: &'f Tasks) -> BoxFuture<'f, ()> {
         tasks.spawn_finite("stored orders", Self::clone(self).store_changes());
+        let restored = std::mem::take(&mut *self.restored_pauses.lock());
+        let registry = Arc::clone(&self.balancer.registry);
+        tasks.spawn_finite("restored pauses", pauses::expire(registry, restored));
         Box::pin(async {})
     }
 

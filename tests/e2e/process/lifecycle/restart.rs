@@ -102,11 +102,10 @@ impl Service {
             3 => ("PATCH", pool, format!(r#"{{"draining": {flag}}}"#)),
             4 => ("PATCH", pool, format!(r#"{{"maintenance": {flag}}}"#)),
             5 => ("DELETE", format!("{pool}/affinity?target={target}"), String::new()),
-            6 => (
-                "POST",
-                format!("{pool}/{}", if flag == "true" { "pause" } else { "resume" }),
-                "{}".into(),
-            ),
+            6 if flag == "true" => {
+                ("POST", format!("{pool}/pause"), r#"{"max_wait_s": 3600}"#.into())
+            }
+            6 => ("POST", format!("{pool}/resume"), "{}".into()),
             7 => ("DELETE", format!("/api/v1/bans?network={network}"), String::new()),
             _ => (
                 "POST",
@@ -240,6 +239,24 @@ fn an_order_is_listed_with_its_age_and_ends_with_its_subject() {
     write_config(&service.dir, &all);
     service.proxy.admin.reload();
     assert_eq!(service.state(), BTreeSet::new());
+}
+
+#[test]
+fn after_a_restart_a_pause_ends_with_its_longest_wait() {
+    let home = TempDir::new();
+    let mut service = Service::start(&Config::http().targets(TARGETS), home.path());
+    let is_paused = |service: &Service| service.proxy.admin.pool("app").paused;
+
+    run_cli_on(&service.proxy, &["pool", "pause", "app", "--max-wait", "1s"]).expect_success();
+    let age = |service: &Service| service.proxy.admin.status().orders[0].age_s;
+    wait_until("two seconds", WAIT_TIMEOUT, || age(&service) >= 2);
+    assert!(is_paused(&service), "a running process waits for `pool resume`");
+    service.restart(signal::SIGKILL);
+    assert!(!is_paused(&service));
+
+    run_cli_on(&service.proxy, &["pool", "pause", "app", "--max-wait", "4s"]).expect_success();
+    service.restart(signal::SIGKILL);
+    wait_until("the end of the pause", WAIT_TIMEOUT, || !is_paused(&service));
 }
 
 #[test]
