@@ -111,6 +111,24 @@ fn a_rolling_restart_waits_for_each_server_on_all_balancers() {
 }
 
 #[test]
+fn a_rolling_restart_waits_for_each_server_in_a_pool_without_probes() {
+    let [mut a, b] = ["a", "b"].map(Origin::start);
+    let proxy = start(Config::http().targets([&a, &b]));
+    let run = |line: String| run_cli_on(&proxy, &line.split(' ').collect::<Vec<_>>());
+
+    run(format!("target drain app {a} --wait")).expect_success();
+    a.stop();
+    let early = run(format!("target enable app {a} --timeout 200ms")).expect_failure(1);
+    assert!(early.contains("has not passed a probe") && early.contains("probe-refused"), "{early}");
+    assert!(run(format!("target drain app {b}")).expect_failure(1).contains("--force"));
+
+    a.restart();
+    run(format!("target enable app {a}")).expect_success();
+    run(format!("target drain app {b}")).expect_success();
+    assert_eq!(Client::connect(proxy.web()).get("/").origin(), "a");
+}
+
+#[test]
 fn a_post_reaches_a_server_that_accepts_one_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = start(Config::http().target(listener.local_addr().unwrap()));

@@ -11,8 +11,8 @@ use std::pin::Pin;
 use std::time::{Duration, SystemTime};
 
 use evenkeel_admin_api::{
-    Connection, Deployment, EditDeployment, Explain, Explanation, NewDeployment, OldProcess, Plan,
-    Purged, Resumed,
+    Connection, Deployment, EditDeployment, Explain, Explanation, FailedProbe, NewDeployment,
+    OldProcess, Plan, Purged, Resumed,
 };
 use evenkeel_cache::Purge;
 use evenkeel_config::edit::{RouteChange, RouteKeys, TargetEdit};
@@ -117,6 +117,13 @@ pub trait ProcessControl: Send + Sync + 'static {
 
     /// Ends the pause of a pool once a target is healthy, or else after the timeout.
     fn resume<'c>(&'c self, pool: &'c str, timeout_ms: Option<u32>) -> ControlFuture<'c, Resumed>;
+
+    /// Probes a target once. Returns the failure, if there is one.
+    fn probe<'c>(
+        &'c self,
+        pool: &'c str,
+        target: &'c TargetAddr,
+    ) -> ControlFuture<'c, Option<FailedProbe>>;
 
     /// Explains how a request would currently be handled.
     ///

@@ -150,6 +150,7 @@ api_routes! {
     "/api/v1/pools/{pool}/targets" => get(targets::pool_targets), post(target_changes::add);
     "/api/v1/pools/{pool}/targets/{target}" => get(listing::target), patch(target_changes::edit), delete(target_changes::remove);
     "/api/v1/pools/{pool}/targets/{target}/drain" => post(target_changes::drain);
+    "/api/v1/pools/{pool}/targets/{target}/probe" => post(target_changes::probe);
     "/api/v1/targets" => get(listing::targets);
     "/api/v1/clients" => get(traffic::clients);
     "/api/v1/connections" => get(traffic::connections), delete(traffic::close_served);

@@ -5,7 +5,9 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_admin_api::{Deployment, DeploymentState, EditDeployment, NewDeployment, Resumed};
+use evenkeel_admin_api::{
+    Deployment, DeploymentState, EditDeployment, FailedProbe, NewDeployment, Resumed,
+};
 use evenkeel_config::Target;
 use evenkeel_health_check::{MAX_PROBES, RECOVERY_INTERVAL};
 use evenkeel_net::WorkerDialer;
@@ -14,7 +16,7 @@ use evenkeel_state::{
     DeployedPools, DeployedTargets, PoolEdit, PoolIdentity, Registry, Snapshot, TargetOrigin,
     TargetStatus, follow_renames,
 };
-use evenkeel_types::{PoolName, Reason};
+use evenkeel_types::{PoolName, Reason, TargetAddr};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -25,7 +27,7 @@ use crate::checks::Checks;
 use crate::comparison::Comparison;
 use crate::context::{Context, Host};
 use crate::error::DeployError;
-use crate::readiness::Readiness;
+use crate::readiness::{Readiness, probe_once};
 use crate::request::{DEFAULT_TIMEOUT_MS, Request, has_address};
 use crate::rollback;
 use crate::rollout::{POLL_INTERVAL, Progress, Rollout};
@@ -339,6 +341,20 @@ impl Deployer {
         }
 
         Ok(Resumed { released: pool.live.waiting_in_all(), probes })
+    }
+
+    /// Probes a target once, as a deployment would. Returns the failure, if there is one.
+    ///
+    /// # Errors
+    /// If there is no such pool.
+    pub async fn probe(
+        &self,
+        name: &str,
+        address: &TargetAddr,
+    ) -> Result<Option<FailedProbe>, DeployError> {
+        let pool = self.context.pool(name)?;
+        let checks = Checks::new(&pool.config, &self.context.registry.snapshot().config, None);
+        Ok(probe_once(&self.context, pool.name(), address, checks).await)
     }
 
     fn find(&self, pool: &str, id: Option<&str>) -> Result<watch::Sender<Progress>, DeployError> {

@@ -63,13 +63,32 @@ impl Readiness {
 
     /// One for each target that is not ready.
     pub(crate) fn failures(&self) -> Vec<FailedProbe> {
-        let view = |(address, failure): (&TargetAddr, &ProbeFailure)| FailedProbe {
-            target: address.to_string(),
-            probe: failure.probe.clone(),
-            reason: failure.reason.to_string(),
-            response: failure.response.clone(),
-        };
-        self.unready.borrow().iter().map(view).collect()
+        self.unready.borrow().iter().map(|(address, failure)| view(address, failure)).collect()
+    }
+}
+
+/// Runs the checks once against one target. Returns the first that fails, if the pool has the target.
+pub(crate) async fn probe_once(
+    context: &Arc<Context>,
+    pool: &PoolName,
+    address: &TargetAddr,
+    checks: Checks,
+) -> Option<FailedProbe> {
+    let context = Arc::clone(context);
+    let prober = Prober { context, pool: pool.clone(), address: address.clone(), checks };
+    prober.look_up().await;
+
+    let (pool, target) = prober.find()?;
+    let failure = prober.probe(&pool, &target).await.err()?;
+    Some(view(address, &failure))
+}
+
+fn view(address: &TargetAddr, failure: &ProbeFailure) -> FailedProbe {
+    FailedProbe {
+        target: address.to_string(),
+        probe: failure.probe.clone(),
+        reason: failure.reason.to_string(),
+        response: failure.response.clone(),
     }
 }
 

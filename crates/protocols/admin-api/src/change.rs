@@ -70,7 +70,7 @@ pub struct EditTarget {
     #[serde(default, deserialize_with = "non_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(value_type = Option<u32>, minimum = 1, maximum = 10_000_000))]
     pub max_connections: Option<Option<u32>>,
-    /// The new state. It lasts until it is changed or the process ends, and is not part of the
+    /// The new state. It lasts until it is changed, also across restarts, and is not part of the
     /// file.
     #[serde(default, deserialize_with = "non_null", skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]

@@ -6,7 +6,7 @@
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
-use evenkeel_admin_api::{EditTarget, NewTarget, Target};
+use evenkeel_admin_api::{EditTarget, FailedProbe, NewTarget, Target};
 use evenkeel_config::edit::{AdminState, TargetEdit};
 use evenkeel_config::limits::{MAX_CONNECTIONS, MAX_PRIORITY};
 use evenkeel_types::{PoolName, Reason, TargetAddr, TargetName, Weight};
@@ -98,6 +98,29 @@ pub(crate) async fn drain(
     let result = app.edit(&pool, &address, edit, false).await;
     app.record(&peer, "drain-target", &format!("{pool} {address}"), result)?;
     Ok((app.kept_change(&pool, &address, edit, false).await, app.target_view(&pool, &address)?))
+}
+
+/// Probes a target once, with the checks of a deployment, also in a pool without `health`. Its state
+/// does not change.
+#[cfg_attr(test, utoipa::path(post, path = "/api/v1/pools/{pool}/targets/{target}/probe", operation_id = "probe_target", tag = "changes",
+    params(
+        ("pool" = String, Path, description = "The pool's name"),
+        ("target" = String, Path, description = "The target's name, or its address, percent-encoded"),
+    ),
+    responses(
+        (status = 200, description = "The failed probe; empty if the target has passed.", body = Vec<FailedProbe>),
+        (status = 404, description = "There is no such pool or target.", body = evenkeel_admin_api::ErrorBody),
+    )))]
+pub(crate) async fn probe(
+    State(app): SharedState,
+    PathParams((pool, target)): PathParams<(String, String)>,
+    _: EmptyQuery,
+    _: EmptyBody,
+) -> ApiResult<Json<Vec<FailedProbe>>> {
+    let address = app.target_address(Some(&pool), &target)?;
+    let _exists = app.target_view(&pool, &address)?;
+    let failure = app.control.probe(&pool, &address).await?;
+    Ok(Json(Vec::from_iter(failure)))
 }
 
 /// Whether to save.

@@ -114,6 +114,14 @@ impl ProcessControl for FakeProcess {
         Box::pin(async { Ok(evenkeel_admin_api::Resumed { released: 0, probes: Vec::new() }) })
     }
 
+    fn probe(
+        &self,
+        _: &str,
+        _: &evenkeel_types::TargetAddr,
+    ) -> ControlFuture<'_, Option<evenkeel_admin_api::FailedProbe>> {
+        Box::pin(async { Ok(None) })
+    }
+
     fn reload(&self, how: ReloadMode) -> ControlFuture<'_, Plan> {
         Box::pin(async move {
             let text = self.state().file_text.clone();

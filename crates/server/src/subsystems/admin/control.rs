@@ -14,7 +14,8 @@ use evenkeel_admin::{
     RouteLocator, SavedEdit, SharedEdit, StoredFiles,
 };
 use evenkeel_admin_api::{
-    Connection, Deployment, Explain, Explanation, OldProcess, OtherNode, Plan, Purged, Resumed,
+    Connection, Deployment, Explain, Explanation, FailedProbe, OldProcess, OtherNode, Plan, Purged,
+    Resumed,
 };
 use evenkeel_cache::{Purge, PurgeKind};
 use evenkeel_config::edit::{RouteChange, RouteKeys};
@@ -24,7 +25,7 @@ use evenkeel_fleet::{Node, deploy_rejection};
 use evenkeel_history::History;
 use evenkeel_peer_sync::purge::PurgeOutcome;
 use evenkeel_state::{PoolEdit, Snapshot};
-use evenkeel_types::Reason;
+use evenkeel_types::{Reason, TargetAddr};
 
 use crate::balancer::{Balancer, Reloaded};
 use crate::config::edit_route::{self, EditedConfig};
@@ -350,6 +351,16 @@ impl ProcessControl for BalancerControl {
         });
         Box::pin(async {
             task.await.unwrap_or_else(|_| Err(deploy_rejection(&DeployError::Stopping)))
+        })
+    }
+
+    fn probe<'c>(
+        &'c self,
+        pool: &'c str,
+        target: &'c TargetAddr,
+    ) -> ControlFuture<'c, Option<FailedProbe>> {
+        Box::pin(async {
+            self.deployer.probe(pool, target).await.map_err(|error| deploy_rejection(&error))
         })
     }
 

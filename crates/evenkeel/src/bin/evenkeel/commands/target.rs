@@ -5,8 +5,8 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use evenkeel_admin_api::{
-    Duty, EditTarget, NewTarget, Outlasts, Target as ApiTarget, TargetState, drain_path,
-    target_path, targets_path,
+    Duty, EditTarget, FailedProbe, NewTarget, Outlasts, Pool, Target as ApiTarget, TargetState,
+    drain_path, pool_path, target_path, targets_path,
 };
 use evenkeel_telemetry::humanize::plural;
 use evenkeel_types::TargetName;
@@ -22,6 +22,11 @@ pub(crate) fn run(global: &GlobalArgs, target: &Target) -> Result<Exit, CliError
     let mut nodes = ApiClient::for_each_api(global)?;
     for (client, prefix) in &mut nodes {
         check_last_target(client, prefix, target)?;
+        if let Target::Enable { place, timeout } = target
+            && !timeout.is_zero()
+        {
+            await_server(client, place, *timeout)?;
+        }
     }
 
     // No node may go on sending work while the command waits for another one.
@@ -111,6 +116,33 @@ fn complete(
             Ok(format!("enabled {} in {}: {}\n", place.address, place.pool, describe_status(&seen)))
         }
         _ => Ok(change),
+    }
+}
+
+/// In a pool without probes, an enabled target gets traffic at once. So this waits before the change
+/// until its server responds.
+fn await_server(
+    client: &mut ApiClient,
+    place: &TargetArgs,
+    timeout: Duration,
+) -> Result<(), CliError> {
+    if client.read::<Pool>(&pool_path(place.pool.as_str()))?.check.is_some() {
+        return Ok(());
+    }
+
+    let begun = Instant::now();
+    let probe_path = format!("{}/probe", path(place));
+    loop {
+        let failures: Vec<FailedProbe> = client.submit(ChangeRequest::post(&probe_path))?;
+        let Some(FailedProbe { probe, reason, .. }) = failures.first() else { return Ok(()) };
+
+        if begun.elapsed() >= timeout {
+            return Err(CliError::failed(format!(
+                "{} in {} has not passed a probe ({probe}: {reason}); add `--timeout 0` to enable it all the same",
+                place.address, place.pool
+            )));
+        }
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 
