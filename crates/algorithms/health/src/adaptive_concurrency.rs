@@ -3,10 +3,18 @@
 //!
 //! A server's latency is constant up to some concurrency; beyond that, requests queue. So the limit
 //! rises slowly while latency stays at the baseline, and falls in proportion when latency rises, as
-//! in Netflix's `concurrency-limits` and Envoy's adaptive concurrency filter.
+//! in Netflix's `concurrency-limits` and Envoy's adaptive concurrency filter. Each kind of request
+//! has its own baseline, so that a slow page is not taken for overload.
 //!
-//! The baseline is measured again every minute, at half the limit. Otherwise a permanently
-//! overloaded server would define the baseline.
+//! The baselines are measured again every minute, at half the limit. Otherwise a server that has
+//! become slower would count as overloaded for ever.
+
+mod baseline;
+#[cfg(test)]
+mod simulation;
+
+pub use self::baseline::LatencySums;
+use self::baseline::{Baseline, Comparison};
 
 /// The limit at the start: enough for a small server, and doubled within seconds if it can do more.
 const INITIAL_LIMIT: f64 = 20.0;
@@ -14,111 +22,140 @@ const MIN_LIMIT: f64 = 2.0;
 const MAX_LIMIT: f64 = 1e6;
 /// Latency may exceed the baseline by this factor, since it varies.
 const TOLERANCE: f64 = 1.5;
+const MIN_GRADIENT: f64 = 0.5;
+/// The limit falls to just below this if no reduction helps, which suggests outdated baselines.
+const LOWEST_ADAPTED_LIMIT: f64 = 5.0;
 /// How much a single sample counts.
 const SMOOTHING: f64 = 0.2;
-/// The number of samples between baseline measurements: one minute at four samples per second.
-const BASELINE_INTERVAL_SAMPLES: u16 = 240;
-/// The number of samples per baseline measurement. Only the last counts, since the earlier ones
-/// cover requests from before.
-const BASELINE_SAMPLES: u16 = 3;
+const SAMPLE_INTERVAL_US: f64 = 250_000.0;
+/// The number of samples between measurements: one minute.
+const SAMPLES_BETWEEN_MEASUREMENTS: u16 = 240;
+/// The first baselines are too low, since the quickest responses arrive first.
+const SAMPLES_BEFORE_FIRST_MEASUREMENT: u16 = 20;
+/// A measurement ends at this relative standard error and number of responses, or after this many
+/// samples.
+const MEASUREMENT_ERROR: f64 = 0.15;
+const MIN_MEASURED_RESPONSES: f64 = 10.0;
+const MAX_MEASUREMENT_SAMPLES: u16 = 20;
 
 /// The limit on concurrent requests of one pool.
 #[derive(Debug, Clone)]
 pub struct AdaptiveLimit {
     limit: f64,
-    /// The baseline latency, in microseconds; 0 if unknown.
-    baseline_us: f64,
-    /// Samples until the end of the next measurement.
-    samples_left: u16,
+    /// By kind of request.
+    baselines: Vec<Baseline>,
+    phase: Phase,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Phase {
+    Adapting {
+        samples_left: u16,
+    },
+    /// The limit is halved, but the responses are to requests from before.
+    Draining {
+        samples: u16,
+    },
+    Measuring {
+        samples: u16,
+        total: Comparison,
+    },
 }
 
 impl Default for AdaptiveLimit {
     fn default() -> Self {
-        Self { limit: INITIAL_LIMIT, baseline_us: 0.0, samples_left: BASELINE_INTERVAL_SAMPLES }
+        let phase = Phase::Adapting { samples_left: SAMPLES_BEFORE_FIRST_MEASUREMENT };
+        Self { limit: INITIAL_LIMIT, baselines: Vec::new(), phase }
     }
 }
 
 impl AdaptiveLimit {
-    /// Starts from a limit that was found earlier. The baseline is measured again.
+    /// Starts from a limit that was found earlier. The baselines are measured again.
     pub fn starting_at(limit: u32) -> Self {
         Self { limit: f64::from(limit).clamp(MIN_LIMIT, MAX_LIMIT), ..Self::default() }
     }
 
     /// The current limit on requests in flight.
     pub fn limit(&self) -> u32 {
-        let limit = if self.is_measuring() { self.limit / 2.0 } else { self.limit };
+        let limit = match self.phase {
+            Phase::Adapting { .. } => self.limit,
+            Phase::Draining { .. } | Phase::Measuring { .. } => self.reduced_limit(),
+        };
         limit.max(MIN_LIMIT) as u32
     }
 
-    fn is_measuring(&self) -> bool {
-        self.samples_left < BASELINE_SAMPLES
+    /// The limit of a measurement. It leaves out the allowance for a queue, which is most of a small
+    /// limit.
+    fn reduced_limit(&self) -> f64 {
+        (self.limit - self.limit.sqrt()) / 2.0
     }
 
-    /// Records the mean latency since the last call, and the number of requests in flight.
-    pub fn sample(&mut self, mean_us: u64, in_flight: u64) {
-        let mean = mean_us.max(1) as f64;
-        self.samples_left = self.samples_left.saturating_sub(1);
-        if self.samples_left == 0 {
-            (self.baseline_us, self.samples_left) = (mean, BASELINE_INTERVAL_SAMPLES);
+    /// Records the responses of the last quarter of a second by kind of request, and the number of
+    /// requests in flight.
+    pub fn sample(&mut self, kinds: &[LatencySums], in_flight: u64) {
+        self.baselines.resize_with(kinds.len(), Baseline::default);
+
+        let is_measuring = matches!(self.phase, Phase::Measuring { .. });
+        let mut sample = Comparison::default();
+        for (baseline, sums) in self.baselines.iter_mut().zip(kinds) {
+            sample += baseline.compare(*sums);
+            if is_measuring {
+                baseline.measure(*sums);
+            }
+        }
+        if sample.responses == 0.0 {
             return;
         }
-        if self.baseline_us == 0.0 || mean < self.baseline_us {
-            self.baseline_us = mean;
-        }
+
+        self.phase = match self.phase {
+            Phase::Adapting { samples_left } => self.adapt(sample, in_flight, samples_left),
+            Phase::Draining { samples } => drain(sample, samples + 1),
+            Phase::Measuring { samples, mut total } => {
+                total += sample;
+                self.measure(total, samples + 1)
+            }
+        };
+    }
+
+    fn adapt(&mut self, sample: Comparison, in_flight: u64, samples_left: u16) -> Phase {
+        let mut is_due = samples_left == 0;
+
         // Load far below the limit gives no evidence of whether the limit is right.
-        if self.is_measuring() || (in_flight as f64) < self.limit / 2.0 {
-            return;
+        if in_flight as f64 >= self.reduced_limit() {
+            let gradient = (TOLERANCE / sample.ratio()).clamp(MIN_GRADIENT, 1.0);
+            let next = self.limit * gradient + self.limit.sqrt();
+            self.limit = (self.limit + (next - self.limit) * SMOOTHING).clamp(MIN_LIMIT, MAX_LIMIT);
+
+            is_due |= gradient == MIN_GRADIENT && self.limit < LOWEST_ADAPTED_LIMIT;
         }
-        let gradient = (TOLERANCE * self.baseline_us / mean).clamp(0.5, 1.0);
-        let next = self.limit * gradient + self.limit.sqrt();
-        self.limit = (self.limit + (next - self.limit) * SMOOTHING).clamp(MIN_LIMIT, MAX_LIMIT);
+
+        if is_due {
+            Phase::Draining { samples: 0 }
+        } else {
+            Phase::Adapting { samples_left: samples_left - 1 }
+        }
+    }
+
+    fn measure(&mut self, total: Comparison, samples: u16) -> Phase {
+        let is_exact =
+            total.error() <= MEASUREMENT_ERROR && total.responses >= MIN_MEASURED_RESPONSES;
+        if !is_exact && samples < MAX_MEASUREMENT_SAMPLES {
+            return Phase::Measuring { samples, total };
+        }
+
+        self.baselines.iter_mut().for_each(Baseline::end_measurement);
+        Phase::Adapting { samples_left: SAMPLES_BETWEEN_MEASUREMENTS }
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use evenkeel_types::SplitMix64;
+/// Requests from before take about one latency to end, and those that waited behind them another.
+fn drain(sample: Comparison, samples: u16) -> Phase {
+    let waited_us = f64::from(samples) * SAMPLE_INTERVAL_US;
+    let is_drained = waited_us >= SAMPLE_INTERVAL_US + 2.0 * sample.observed_us / sample.responses;
 
-    /// A server that works on some requests at a time, each of which takes `alone_us`; the others
-    /// wait.
-    struct Server {
-        at_a_time: u64,
-        alone_us: u64,
-    }
-
-    /// Keeps the limit saturated with requests for `seconds`.
-    fn run(gradient: &mut AdaptiveLimit, server: &Server, seconds: u32, random: &mut SplitMix64) {
-        for _ in 0..seconds * 4 {
-            let in_flight = u64::from(gradient.limit());
-            let waiting = in_flight.max(server.at_a_time) * server.alone_us / server.at_a_time;
-            gradient.sample(waiting * (90 + random.below(20)) / 100, in_flight);
-        }
-    }
-
-    #[test]
-    fn limit_follows_server_capacity() {
-        for seed in 1..=20 {
-            let mut random = SplitMix64::new(seed);
-            let mut gradient = AdaptiveLimit::default();
-            for _ in 0..5 {
-                let at_a_time = 4 + random.below(300);
-                let alone_us = 1_000 + random.below(200_000);
-                run(&mut gradient, &Server { at_a_time, alone_us }, 600, &mut random);
-                let limit = gradient.limit() as u64;
-                let is_right = limit >= at_a_time / 2 && limit <= at_a_time * 5 / 2 + 10;
-                assert!(is_right, "seed {seed}: {limit} for a server of {at_a_time}");
-            }
-        }
-    }
-
-    #[test]
-    fn unused_limit_does_not_change() {
-        let mut gradient = AdaptiveLimit::default();
-        (0..1_000).for_each(|n| gradient.sample(1_000 + n % 7 * 1_000, 3));
-        assert_eq!(gradient.limit, INITIAL_LIMIT);
-        gradient.sample(0, u64::MAX);
-        gradient.sample(u64::MAX, u64::MAX);
-        assert!(gradient.limit() >= 2);
+    if is_drained || samples >= MAX_MEASUREMENT_SAMPLES {
+        Phase::Measuring { samples: 0, total: Comparison::default() }
+    } else {
+        Phase::Draining { samples }
     }
 }

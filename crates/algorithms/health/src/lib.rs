@@ -44,7 +44,7 @@ mod slow_start;
 mod state;
 mod target;
 
-pub use adaptive_concurrency::AdaptiveLimit;
+pub use adaptive_concurrency::{AdaptiveLimit, LatencySums};
 pub use canary::BadShare;
 pub use failed_addrs::FailedAddrs;
 pub use fault::refusals::{MIN_TEST_INTERVAL, RefusalStreak};

@@ -105,8 +105,7 @@ fn recovering(snapshot: &Snapshot) -> impl Iterator<Item = (PoolName, Vec<(Targe
 /// Adapts the concurrency limits of pools to their latency.
 #[derive(Debug, Default)]
 struct ConcurrencyAdapter {
-    /// Per pool: the limit, the responses so far, and their total latency.
-    pools: HashMap<PoolName, (AdaptiveLimit, u64, u64)>,
+    pools: HashMap<PoolName, AdaptiveLimit>,
 }
 
 impl ConcurrencyAdapter {
@@ -116,20 +115,12 @@ impl ConcurrencyAdapter {
         };
         self.pools.retain(|name, _| is_adaptive(name));
         for pool in snapshot.pools.values().filter(|pool| pool.config.limits.adaptive) {
-            let initial = || (AdaptiveLimit::starting_at(pool.live.adaptive_limit()), 0, 0);
-            let (gradient, responses, total_us) =
-                self.pools.entry(pool.name().clone()).or_insert_with(initial);
-            let speeds = pool.targets.iter().map(|target| target.live.latency_counts());
-            let (all, all_us) = speeds.fold((0, 0), |sum, [all, _, us]| (sum.0 + all, sum.1 + us));
-            // Less than before: a target was removed.
-            let new = all.saturating_sub(*responses);
-            let new_us = all_us.saturating_sub(*total_us);
-            (*responses, *total_us) = (all, all_us);
-            if let Some(mean) = new_us.checked_div(new) {
-                let exempt = u64::from(pool.live.exempt_leases());
-                gradient.sample(mean, pool.live.in_flight().saturating_sub(exempt));
-                pool.live.set_adaptive_limit(gradient.limit());
-            }
+            let initial = || AdaptiveLimit::starting_at(pool.live.adaptive_limit());
+            let limit = self.pools.entry(pool.name().clone()).or_insert_with(initial);
+
+            let in_flight = pool.live.in_flight().saturating_sub(pool.live.exempt_leases().into());
+            limit.sample(&pool.live.take_latencies(), in_flight);
+            pool.live.set_adaptive_limit(limit.limit());
         }
     }
 }

@@ -450,7 +450,8 @@ impl Fetch<'_> {
             // Only one of the agent's services has failed.
             lease.record_early_response(response.status, true);
         } else {
-            retry::record_response(lease, &response, upload, &clock, now, waited);
+            let request = &self.request.outgoing;
+            retry::record_response(lease, request, &response, upload, &clock, now, waited);
             self.attribute_response(lease, &response, upload, &clock);
         }
         if !target.reused {

@@ -17,7 +17,7 @@ use std::time::{Duration, Instant};
 use evenkeel_balance::{AttemptOutcome, TargetIndex};
 use evenkeel_flow::Consumer;
 use evenkeel_health::{Outcome, TimeoutCause};
-use evenkeel_http1::ResponseDefect;
+use evenkeel_http1::{Head, ResponseDefect};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, HandoverRecord, Reason, TargetAddr, TargetId, WorkerId};
 use tracing::debug;
@@ -29,6 +29,7 @@ use crate::atomic::AtomicU32;
 use crate::clock::{uptime, uptime_at};
 use crate::counters::{ByteMeter, TargetCounters};
 use crate::pools::idle_connections::IdlePermit;
+use crate::pools::kind_latencies::{KindLatencies, RequestKind};
 use crate::pools::pool::{Observation, Pool, TargetReport, TargetSlot};
 use crate::pools::target::{Target, TargetLive};
 use crate::select::selection::{Selection, release_permit};
@@ -509,6 +510,18 @@ impl Lease {
         self.record_latency(latency_us, Some(status));
     }
 
+    /// Tells an adaptive limit how long the response to this request took.
+    #[inline]
+    pub fn record_cost(&self, request: &Head, latency_us: u64) {
+        if self.pool.is_limited && self.pool.config.limits.adaptive {
+            self.record_kind(RequestKind::of(request), latency_us);
+        }
+    }
+
+    fn record_kind(&self, kind: RequestKind, latency_us: u64) {
+        self.pool.live.kind_latencies.get_or_init(KindLatencies::new).record(kind, latency_us);
+    }
+
     /// Records a final response head that arrived before the end of the request, and so has no
     /// latency. If `is_client_slow`, a server error may be due to the client.
     pub fn record_early_response(&self, status: u16, is_client_slow: bool) {
@@ -546,6 +559,9 @@ impl Lease {
 
     /// Records that a client got its first reply after this time (UDP).
     pub fn record_first_reply(&self, latency_us: u64) {
+        if self.pool.config.limits.adaptive {
+            self.record_kind(RequestKind::default(), latency_us);
+        }
         self.record_latency(latency_us, None);
     }
 

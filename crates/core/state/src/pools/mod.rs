@@ -13,6 +13,7 @@ pub(crate) mod fair_queue;
 pub(crate) mod hashes;
 pub(crate) mod identity;
 pub(crate) mod idle_connections;
+pub(crate) mod kind_latencies;
 pub(crate) mod pool;
 pub(crate) mod restart;
 pub(crate) mod shared_limit;

@@ -22,6 +22,7 @@ use crate::pools::agent_kinds::AgentSlots;
 use crate::pools::answer_age::AnswerAge;
 use crate::pools::content_version::ContentVersion;
 use crate::pools::fair_queue::FairQueue;
+use crate::pools::kind_latencies::KindLatencies;
 use crate::pools::restart::RestartWindow;
 use crate::pools::shared_limit::SharedLimit;
 use crate::pools::target::{Target, TargetLive, TargetStatus};
@@ -448,6 +449,8 @@ pub struct PoolLive {
     pub(crate) inherited_hedges: Counter,
     /// The limit on leases that their latency suggests.
     adaptive: AtomicU32,
+    /// Created by the first response with `limits.adaptive`.
+    pub(crate) kind_latencies: std::sync::OnceLock<Box<KindLatencies>>,
     /// See [`PoolLive::exempt_leases`].
     pub(crate) exempt: CachePadded<AtomicU32>,
     /// Requests and connections waiting for a lease.
@@ -508,6 +511,7 @@ impl PoolLive {
             adaptive: AtomicU32::new(AdaptiveLimit::default().limit()),
             exempt: CachePadded::default(),
             fair: std::sync::OnceLock::new(),
+            kind_latencies: std::sync::OnceLock::new(),
             faults: evenkeel_health::FaultRecord::default(),
             unreplied_suspect: AtomicU32::new(u32::MAX),
             needs_pages: false.into(),
@@ -579,6 +583,11 @@ impl PoolLive {
     /// The adaptive limit on leases.
     pub fn adaptive_limit(&self) -> u32 {
         self.adaptive.load(Relaxed)
+    }
+
+    /// The latencies since the last call by kind of request, for the adaptive limit.
+    pub fn take_latencies(&self) -> Vec<evenkeel_health::LatencySums> {
+        self.kind_latencies.get().map(|latencies| latencies.take()).unwrap_or_default()
     }
 
     /// Sets the adaptive limit on leases. If it has risen, queued requests try again.

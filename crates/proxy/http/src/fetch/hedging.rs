@@ -192,7 +192,9 @@ impl Hedge<'_> {
         };
 
         let arrived = Instant::now();
-        lease.record_response(response.status, (arrived - begun).as_micros() as u64);
+        let latency_us = (arrived - begun).as_micros() as u64;
+        lease.record_response(response.status, latency_us);
+        lease.record_cost(self.request.head, latency_us);
         if !target.reused {
             lease.set_protocol_error(None);
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evenkeel_http1::Framing;
+use evenkeel_http1::{Framing, Head};
 use evenkeel_net::rt::Instant;
 use evenkeel_state::{
     AttemptClient, AttemptFailure, AttemptResult, Lease, RetryDecision, SendState, TargetSelector,
@@ -179,6 +179,7 @@ impl Fetch<'_> {
 #[inline]
 pub(super) fn record_response(
     lease: &Lease,
+    request: &Head,
     response: &Response,
     upload: &Transfer,
     clock: &WaitClock,
@@ -187,7 +188,9 @@ pub(super) fn record_response(
 ) {
     let status = response.status;
     if clock.measures_latency(upload.moved()) {
-        lease.record_response(status, waited.as_micros() as u64);
+        let latency_us = waited.as_micros() as u64;
+        lease.record_response(status, latency_us);
+        lease.record_cost(request, latency_us);
     } else {
         lease.record_early_response(status, !upload.is_done() && clock.is_client_slow(now));
     }
