@@ -13,7 +13,7 @@ use super::{Consumer, hash};
 /// A flood of addresses adds about 0.4 % to each cell, which is well below [`EQUAL_BELOW_PERCENT`].
 const CELLS: usize = 1_024;
 const HALF_LIFE: Duration = Duration::from_secs(10);
-/// A long stream is charged when it ends, and must not outweigh all recent requests.
+/// A long wait for a target is charged when it ends, and must not outweigh all recent requests.
 const MAX_CHARGE: Duration = Duration::from_secs(30);
 /// Otherwise each visitor would queue behind every client that has used nothing yet.
 const EQUAL_BELOW_PERCENT: u8 = 2;

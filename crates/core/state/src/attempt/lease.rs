@@ -1,5 +1,6 @@
 //! The right to use a target once.
 
+mod fair_share;
 mod flags;
 mod history;
 mod replies;
@@ -15,13 +16,13 @@ use std::task::Poll;
 use std::time::{Duration, Instant};
 
 use evenkeel_balance::{AttemptOutcome, TargetIndex};
-use evenkeel_flow::Consumer;
 use evenkeel_health::{Outcome, TimeoutCause};
 use evenkeel_http1::{Head, ResponseDefect};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{Destination, HandoverRecord, Reason, TargetAddr, TargetId, WorkerId};
 use tracing::debug;
 
+use self::fair_share::FairShare;
 use self::flags::{Flag, Flags};
 use self::history::Stage;
 pub use self::report::{AttemptClient, AttemptResult};
@@ -62,15 +63,14 @@ struct LeaseClient {
     returning: Option<IpAddr>,
     /// See [`Selection::avoided`].
     avoided: Option<TargetIndex>,
-    /// Whose share of a fair queue it uses, and since when.
-    consumer: Option<(Consumer, Duration)>,
+    share: Option<FairShare>,
 }
 
 impl LeaseClient {
     #[inline]
     fn of(Selection { returning, avoided, .. }: Selection) -> Option<Box<Self>> {
         let is_needed = returning.is_some() || avoided.is_some();
-        is_needed.then(|| Box::new(Self { returning, avoided, consumer: None }))
+        is_needed.then(|| Box::new(Self { returning, avoided, share: None }))
     }
 }
 
@@ -402,20 +402,6 @@ impl Lease {
         }
     }
 
-    /// Counts the time until its end towards this client's share of a fair queue.
-    #[cold]
-    pub(super) fn charge_to(&mut self, consumer: Consumer) {
-        self.client.get_or_insert_default().consumer = Some((consumer, uptime()));
-    }
-
-    #[cold]
-    fn charge(&self, client: &LeaseClient) {
-        if let Some(((consumer, begun), queue)) = client.consumer.zip(self.pool.live.fair.get()) {
-            let now = uptime();
-            queue.usage.charge(consumer, now.saturating_sub(begun), now);
-        }
-    }
-
     /// Lets a queued request try again.
     fn wake_queue(&self) {
         if self.pool.live.waiting.load(SeqCst) > 0 {
@@ -625,9 +611,7 @@ impl Lease {
         if !matches!(self.stage.get(), Stage::Waiting) {
             self.leave_stage();
         }
-        if let Some(client) = &self.client {
-            self.charge(client);
-        }
+        self.charge_running(|| false);
         self.counters().ended.add(1);
         self.pool.live.counters(self.worker).ended.add(1);
         if self.flags.has(Flag::TargetPermit) {

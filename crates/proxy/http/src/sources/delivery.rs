@@ -156,6 +156,7 @@ impl Delivery<'_, '_> {
                 pool.lease.set_awaits_head(false);
                 pool.lease.record_partial_response();
             }
+            self.charge_running();
         }
 
         loop {
@@ -173,6 +174,8 @@ impl Delivery<'_, '_> {
             pool.target.probe(pool.lease, Probing::Regular);
         }
 
+        self.charge_running();
+
         let now = Instant::now();
         let mut delay =
             check_client(self.client.socket(), self.timeouts.listener.client_ack_timeout)
@@ -187,6 +190,15 @@ impl Delivery<'_, '_> {
 
         self.checks.schedule(now + delay, &mut self.client.deadline);
         Ok(())
+    }
+
+    /// A download that a fair queue charged only at its end would be free while it occupies a target.
+    #[inline]
+    fn charge_running(&self) {
+        if let ResponseBody::Pool(pool) = &*self.source {
+            let is_idle = || self.download.blocked() == BlockedOn::Read && self.is_event_stream();
+            pool.lease.charge_running(|| !is_idle());
+        }
     }
 
     fn is_event_stream(&self) -> bool {

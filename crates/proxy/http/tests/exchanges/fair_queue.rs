@@ -115,3 +115,53 @@ fn only_the_rejection_of_a_light_user_is_a_failure() {
         target.send(OK_RESPONSE).await;
     });
 }
+
+/// Networks 1 and 2 are served once each. Network 2 then keeps a response open that begins with `head`.
+/// Returns whose request is served first, although that of network 2 has arrived earlier.
+fn first_beside_an_open_response(head: &'static str) -> String {
+    let config = pool("fair = true").replace("max_connections = 1", "max_connections = 2");
+    let first = std::cell::RefCell::new(String::new());
+
+    run_scenario(&config, async |world| {
+        let begun = Instant::now();
+        let mut clients = vec![send_from(world, 3).await];
+        let mut target = accept(world).await;
+        target.read_request().await;
+
+        clients.push(send_from(world, 2).await);
+        let mut streaming = accept(world).await;
+        streaming.read_request().await;
+        streaming.send(head).await;
+        settle().await;
+
+        for network in [1, 3] {
+            clients.push(send_from(world, network).await);
+            serve_next(&mut target).await;
+        }
+
+        // Network 3 uses as much time as the open response, so the rest stays below 2 %.
+        std::thread::sleep((120 * begun.elapsed()).max(std::time::Duration::from_millis(150)));
+        streaming.send("1\r\na\r\n").await;
+        clients.push(send_from(world, 3).await);
+        serve_next(&mut target).await;
+
+        for network in [2, 1] {
+            clients.push(send_from(world, network).await);
+        }
+        first.replace(serve_next(&mut target).await);
+    });
+    first.into_inner()
+}
+
+#[test]
+fn a_running_download_counts_towards_its_share() {
+    let head = "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n";
+    assert_eq!(first_beside_an_open_response(head), "/1");
+}
+
+#[test]
+fn an_event_stream_that_waits_does_not_count() {
+    let head =
+        "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\ntransfer-encoding: chunked\r\n\r\n";
+    assert_eq!(first_beside_an_open_response(head), "/2");
+}

@@ -39,6 +39,7 @@ impl Lease {
 
     /// The connection has switched protocols, and no longer counts as work.
     pub fn set_upgraded(&self) {
+        self.charge_running(|| false);
         if self.pool.config.chooses_by_latency() {
             self.leave_stage();
             self.stage.set(Stage::Upgraded);
