@@ -150,7 +150,7 @@ const RULES: &[Rule] = &[
 
 /// The keys that are no rule of their own for responses. `login` marks responses with the filter that
 /// the row of `forward_auth` covers, and `filters` run as `scripts` do, but need an embedding program.
-const OTHER_KEYS: &str = "accel_redirect allow ban_on basic_auth buffer cache deny endpoint external fastcgi \
+const OTHER_KEYS: &str = "accel_redirect allow ban_on bandwidth basic_auth buffer cache deny endpoint external fastcgi \
     files filters firewall headers internal issuer jwt login maintenance max_body_bytes max_requests mirror name \
     next_route order php pool rank rate_limit redirect respond rewrite serve_guarded site skip_guards snippets \
     split split_by timeouts when";

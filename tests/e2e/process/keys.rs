@@ -370,7 +370,7 @@ fn needs_own_fixture(key: &str) -> bool {
     const PARTS: &str = "listener.NAME.dsr listener.NAME.queue_timeout max_connections_per_client \
         timeouts.client_ack retry.ack_timeout retry.ping_sole_agent \
         congestion_control tunnel.via tunnel.resume tunnel.resume_requests tunnel.tokens.name \
-        ban ban_on rate_limit.shared rate_limit.max_delay skip_guards serve_guarded snippets scripts filters query_string \
+        ban ban_on bandwidth rate_limit.shared rate_limit.max_delay skip_guards serve_guarded snippets scripts filters query_string \
         files.search files.serve_php_source route.site route.issuer route.login route.firewall route.challenge route.maintenance route.php route.fastcgi \
         route.next_route handed_over route.buffer route.accel_redirect route.internal route.cache discover.kubernetes discover.custom \
         pool.NAME.max_connection_age keep_port agent.ports consecutive_5xx drain_status agent_check affinity.learn";

@@ -82,6 +82,7 @@ secret.env = 'SECRET'
 [listener.web]
 bind = '127.0.0.1:0'
 protocol = 'http'
+bandwidth.download = '1Gbit'
 route = [{ name = 'all', when = { path = '/**' }, pool = 'app', cache = true, scripts = 'own' }]
 [listener.https]
 bind = '127.0.0.1:0'

@@ -3,7 +3,7 @@
 //!
 //! Owns: the text form of rates, a client's budget (GCRA, the generic cell rate algorithm), the
 //! table of clients with a partly used budget, how table keys are derived, and what nodes tell each
-//! other of their requests (`rounds`).
+//! other of their requests (`rounds`). `bandwidth` divides a data rate among clients.
 //!
 //! Does not know: HTTP, listeners, clocks or randomness. `now` is the monotonic time since an
 //! arbitrary start, and the secret seed of the keys is an argument.
@@ -25,6 +25,7 @@
 //! ```
 
 mod atomic;
+mod bandwidth;
 mod gcra;
 mod key;
 mod rate;
@@ -33,6 +34,7 @@ mod rounds;
 mod simulation;
 mod table;
 
+pub use bandwidth::{BandwidthLimit, ByteRates, Direction, Ticket, URGENT_BYTES};
 pub use gcra::GcraClock;
 pub use key::{KeyHasher, RateLimitKey};
 pub use rate::{ParseRateError, Quota, Rate};

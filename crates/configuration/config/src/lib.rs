@@ -60,6 +60,7 @@ pub use evenkeel_schema::values::command::{is_script_argument, is_shell_safe};
 pub use evenkeel_schema::values::credentials::{
     HIDDEN, before_credential, is_credential_name, url_without_credentials,
 };
+pub use evenkeel_schema::values::data_rate::DataRate;
 pub use evenkeel_schema::values::expiry::{ExpiryWarning, expiry};
 pub use evenkeel_schema::values::log_filter::{LogFilter, LogLevel};
 pub use evenkeel_schema::values::percentage::Percentage;

@@ -82,6 +82,7 @@ pub use policies::guard::tables::subrequests::{
     AuthCache, AuthProtocol, ExternalFilter, ForwardAuth, Subrequests,
 };
 pub use policies::inheritance::InheritedSetting;
+pub use policies::limit::tables::bandwidth::Bandwidth;
 pub use policies::limit::tables::challenge::{Challenge, ChallengeTime};
 pub use policies::limit::tables::client_key::{ClientKey, ParseClientKeyError};
 pub use policies::limit::tables::rate_limit::RateLimit;

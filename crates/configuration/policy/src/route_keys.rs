@@ -31,6 +31,7 @@ use crate::policies::guard::tables::script::{self, SCRIPT_NAME, Script};
 use crate::policies::guard::tables::subrequests::Mirror;
 use crate::policies::guard::tables::subrequests::{ExternalFilter, ForwardAuth, Subrequests};
 use crate::policies::inheritance::InheritedSetting;
+use crate::policies::limit::tables::bandwidth::Bandwidth;
 use crate::policies::limit::tables::challenge::Challenge;
 use crate::policies::limit::tables::client_key::ClientKey;
 use crate::policies::limit::tables::rate_limit::RateLimit;
@@ -165,6 +166,9 @@ section! {
     max_requests: Option<u32> = count(1, MAX_CONNECTIONS);
     /// The largest request body on this route, instead of the listener's `max_body_bytes`.
     max_body_bytes: Option<u64> = size(0, MAX_BODY_BYTES);
+    /// Limits the data rate of this route, or of all routes of this site, in addition to the limit of
+    /// its listener.
+    pub bandwidth: Option<Arc<Bandwidth>> = one();
     /// A target's response with one of these statuses, such as 401, counts towards the listener's
     /// [`ban`](../guides/access-control.md#bans) of its client.
     pub ban_on: Vec<u16> = one_or_list(&ValueKind::Count { min: 200, max: 599 }, MAX_ENTRIES);

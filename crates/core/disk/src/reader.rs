@@ -163,8 +163,8 @@ impl FileReader {
         self.cached_end().is_some() && *self.may_send.get_or_insert(true)
     }
 
-    /// Sends the next bytes without copying them, if `to` is a socket without TLS.
-    pub fn send_to(&mut self, cx: &mut Context<'_>, to: &Stream) -> SendFile {
+    /// Sends at most `max_bytes` without copying them, if `to` is a socket without TLS.
+    pub fn send_to(&mut self, cx: &mut Context<'_>, to: &Stream, max_bytes: u64) -> SendFile {
         if self.may_send != Some(true) || !matches!(self.state, ReadState::Inline) {
             return SendFile::Unavailable;
         }
@@ -177,7 +177,10 @@ impl FileReader {
 
         let cached = match self.poll_prefetch(cx) {
             Poll::Pending => return SendFile::WaitsForDisk,
-            Poll::Ready(Ok(end)) => self.left.start..end.min(self.left.end),
+            Poll::Ready(Ok(end)) => {
+                self.left.start
+                    ..end.min(self.left.end).min(self.left.start.saturating_add(max_bytes))
+            }
             Poll::Ready(Err(_)) => return self.stop_sending(),
         };
 

@@ -29,12 +29,14 @@ pub mod stream;
 mod sys;
 pub mod task;
 mod tcp_stats;
+mod throttle;
 mod tls;
 mod work_limiter;
 
 pub use buffer::io_buffer::{Buffer, BufferPool};
 pub use buffer::object_pool::{ObjectPool, Pooled};
 pub use drain::{Drain, DrainSignal, DrainWatch, HandoverTarget, PausedRelay};
+pub use evenkeel_rate_limit::Direction;
 pub use fd_reserve::{
     DescriptorWait, allow as allow_descriptor, descriptor_limit, idle_descriptor_share,
     mark_worker_thread, reserve_descriptors, take_wanted_descriptor, wait_for_descriptor_shortage,
@@ -82,6 +84,7 @@ pub use sys::process::{
 pub use sys::release_heap;
 pub use sys::{cpu_count, ignore_signals, interface_index, register_fd, thread_cpu_time};
 pub use tcp_stats::TcpStats;
+pub use throttle::Throttle;
 pub use tls::client::{TlsSocket, connect_tls, dial_with_tls};
 pub use tls::cluster::{
     GOSSIP_PREFACE, LINK_PREFACE, RPC_PREFACE, link_handshake, stream_from_std,

@@ -11,6 +11,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use evenkeel_rate_limit::Direction;
 use evenkeel_types::Reason;
 
 use crate::budget;
@@ -18,6 +19,7 @@ use crate::buffer::io_buffer::{Buffer, BufferPool};
 use crate::buffer::pipe::PooledPipe;
 use crate::rt::Deadline;
 use crate::stream::byte_stream::Stream;
+use crate::throttle::Throttle;
 pub use handover::ResumedRelay;
 use websocket::WebSocketState;
 
@@ -52,6 +54,8 @@ pub struct RelayDirection {
     moved: u64,
     /// Set for the direction of a WebSocket that leads to the client.
     websocket: Option<Box<WebSocketState>>,
+    /// Set if it has a bandwidth limit. It is then never spliced.
+    throttle: Option<Box<Throttle>>,
 }
 
 /// The error that stopped a direction.
@@ -79,6 +83,7 @@ impl RelayDirection {
             done: false,
             moved: 0,
             websocket: None,
+            throttle: None,
         }
     }
 
@@ -154,7 +159,10 @@ impl RelayDirection {
 
     fn poll_write(&mut self, cx: &mut Context<'_>, to: &Stream) -> Poll<io::Result<()>> {
         while !self.buffer.is_empty() {
-            let written = ready!(to.poll_write(cx, &[io::IoSlice::new(self.buffer.filled())]))?;
+            let written = ready!(match &mut self.throttle {
+                None => to.poll_write(cx, &[io::IoSlice::new(self.buffer.filled())]),
+                Some(throttle) => poll_write_throttled(cx, self.buffer.filled(), throttle, to),
+            })?;
             if written == 0 {
                 return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
             }
@@ -197,7 +205,7 @@ impl RelayDirection {
             }
             read
         } else {
-            ready!(self.poll_copy(cx, from, to.socket().is_some()))?
+            ready!(self.poll_copy(cx, from, to.socket().is_some() && self.throttle.is_none()))?
         };
         self.input_ended = read == 0;
         if let Some(left) = &mut self.left {
@@ -228,9 +236,16 @@ impl RelayDirection {
             && read? == 0
         {
             self.input_ended = true;
-            sink.announce_end();
+            if self.throttle.is_none() {
+                sink.announce_end();
+            }
         }
         Ok(())
+    }
+
+    /// Whether it waits for a bandwidth limit.
+    fn is_throttled(&self) -> bool {
+        self.throttle.as_ref().is_some_and(|throttle| throttle.is_waiting())
     }
 
     /// Whether it has passed on a real end of the stream from this side, which is a plain socket.
@@ -270,6 +285,22 @@ impl RelayDirection {
     }
 }
 
+#[inline(never)]
+fn poll_write_throttled(
+    cx: &mut Context<'_>,
+    bytes: &[u8],
+    throttle: &mut Throttle,
+    to: &Stream,
+) -> Poll<io::Result<usize>> {
+    let Poll::Ready(allowed) = throttle.poll_allowance(cx, bytes.len()) else {
+        ready!(to.poll_flush(cx))?;
+        return Poll::Pending;
+    };
+    let written = ready!(to.poll_write(cx, &[io::IoSlice::new(&bytes[..allowed])]))?;
+    throttle.consume(written);
+    Poll::Ready(Ok(written))
+}
+
 /// Conditions that end a relay early.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct RelayTimeouts {
@@ -303,6 +334,12 @@ impl<'s> Relay<'s> {
         timeout: RelayTimeouts,
     ) -> Self {
         Self { client, target, up, down, timeout, is_offered: false, failure: None }
+    }
+
+    /// Subjects each direction to the bandwidth limits of its throttle, if it has one.
+    pub fn limit(&mut self, throttle: impl Fn(Direction) -> Option<Box<Throttle>>) {
+        self.up.throttle = throttle(Direction::Upload);
+        self.down.throttle = throttle(Direction::Download);
     }
 
     /// The connection from the client.
@@ -373,6 +410,7 @@ impl<'s> Relay<'s> {
                 }
             }
             match &mut idle_timer {
+                Some(_) if up.is_throttled() || down.is_throttled() => Poll::Pending,
                 Some(idle_timer) => idle_timer.poll_expired(cx).map(|()| Err(Reason::IdleTimeout)),
                 None => Poll::Pending,
             }
@@ -487,6 +525,7 @@ impl RelayDirection {
     fn abandon(&mut self) {
         self.buffer.consume(usize::MAX);
         self.pipe = None;
+        self.throttle = None;
         self.done = true;
     }
 }

@@ -37,6 +37,7 @@ mod tests;
 mod upgrade_state;
 mod worker;
 
+pub use access::bandwidth::{BandwidthLimits, BandwidthOwner, TransferLimits, bandwidth_client};
 pub use access::firewall::{FirewallFailure, FirewallRecord, ObservedRejections};
 pub use access::jwt::{KeySet, TokenVerifier, VerifiedToken, named_key_sets};
 pub use access::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};

@@ -129,11 +129,14 @@ pub struct Phases {
     pub first_byte_us: u64,
     /// Forwarding the response body.
     pub body_us: u64,
+    /// Waiting for bandwidth limits.
+    #[serde(default)]
+    pub bandwidth_us: u64,
 }
 
 impl Phases {
     /// Each with its name, in their order.
-    pub fn named(&self) -> [(&'static str, u64); 7] {
+    pub fn named(&self) -> [(&'static str, u64); 8] {
         [
             ("authentication", self.authentication_us),
             ("scripts", self.scripts_us),
@@ -142,6 +145,7 @@ impl Phases {
             ("connect", self.connect_us),
             ("first byte", self.first_byte_us),
             ("body", self.body_us),
+            ("bandwidth", self.bandwidth_us),
         ]
     }
 }

@@ -33,7 +33,7 @@ use std::time::Duration;
 use evenkeel_config::RequestTimeouts;
 use evenkeel_http1::{Framing, RequestInfo};
 use evenkeel_net::rt::{self, Either, Instant};
-use evenkeel_net::{Buffer, DrainSignal};
+use evenkeel_net::{Buffer, Direction, DrainSignal};
 use evenkeel_outcomes::Phase::{Client, Queue, Target};
 use evenkeel_state::{AdmittedConnection, AttemptFailure, CachedView, Lease, Pool, TargetSelector};
 use evenkeel_types::{AgentKind, ClientAddr, Reason, TargetId};
@@ -47,7 +47,7 @@ use crate::body::framing::{BodyDecoder, FramingMode};
 use crate::body::transfer::Transfer;
 use crate::downstream::client::Downstream;
 use crate::downstream::client_stream::ClientVersion;
-use crate::filters::{FilterChain, Phase, RequestBodyPlan, SentRequest, TrailerRules};
+use crate::filters::{FilterChain, Phase, RequestBodyPlan, SentRequest, TrailerRules, throttle};
 use crate::message::request::{ConnectionAuth, Request, request_limits};
 use crate::message::response::{ATTEMPTS_HEADER, Response, ResponseContext, response_limits};
 use crate::telemetry::request_stats::RequestStats;
@@ -435,9 +435,8 @@ impl Fetch<'_> {
                 target_errors::record_timeout_latency(lease, error, clock.phase_since());
                 self.record_attempt_error(lease, target, error, recv_buffer, &response_ctx);
                 self.restore_request(output);
-                return self
-                    .handle_attempt_error(selector, lease, error)
-                    .map(AttemptOutcome::Retry);
+                let retry = self.handle_attempt_error(selector, lease, error)?;
+                return Ok(AttemptOutcome::Retry(retry));
             }
         };
 
@@ -522,6 +521,11 @@ impl Fetch<'_> {
         upload.set_limits(allowed, target.max_replay_bytes(lease));
         if !filters.is_empty() {
             upload.set_filters(filters, message);
+        }
+        // A buffered body has passed the limits on its way in.
+        if self.chain.is_some() && !self.request.filter_state.is_body_charged {
+            let client = || self.request.client.addr(self.admitted.live.client);
+            upload.throttle = throttle(self.chain, Direction::Upload, client);
         }
         upload
     }

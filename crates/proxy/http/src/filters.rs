@@ -21,6 +21,7 @@ mod trailers;
 
 use evenkeel_state::{FilterInput, RouteFilters};
 
+pub(crate) use self::access::bandwidth::throttle;
 pub(crate) use self::access::challenge::{challenge_page, hide_passes};
 pub(crate) use self::access::final_request::served_page;
 pub(crate) use self::access::login::{hide_login_cookies, login_page, route_of_login_endpoint};
@@ -102,6 +103,7 @@ const FILTERS: &[Compile] = &[
     services::files::compile,
     services::cgi::compile,
     services::buffer::compile,
+    access::bandwidth::compile,
     services::internal_redirect::compile,
     services::next_route::compile,
     services::cache::compile,

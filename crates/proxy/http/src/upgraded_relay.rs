@@ -1,7 +1,6 @@
 //! The relay of a connection that has switched protocols, usually to WebSocket. It may move to the
 //! new process in an upgrade, and a WebSocket that we end gets a close frame.
 
-use std::any::Any;
 use std::future::pending;
 use std::pin::pin;
 use std::rc::Rc;
@@ -12,7 +11,7 @@ use evenkeel_net::{DrainSignal, Relay, ResumedRelay, Socket, Stream};
 use evenkeel_state::{AdmittedConnection, ByteMeter, Lease, ListenerView};
 use evenkeel_types::{HandoverRecord, Reason};
 
-use crate::filters::FilterChain;
+use crate::filters::{FilterChain, throttle};
 use crate::telemetry::log_line::LogLine;
 use crate::telemetry::tail;
 use crate::upstream::peer_checks::client_vanished;
@@ -129,9 +128,11 @@ pub(crate) async fn resume(
     let lease = Lease::resume(&admitted.worker, &record);
     lease.iter().for_each(|lease| lease.set_awaits_head(false));
     admitted.live.set_target(lease.as_ref().map(Lease::id));
-    let _held = inherit_request(&admitted.view, &record);
+    let _held = route_filters(&admitted.view, &record).map(FilterChain::inherit_request);
     let mut request = ResumedRequest { admitted, client, record, resumed: Instant::now() };
-    let relay = Relay::resume(&request.client, &target, &mut request.record, &shared.buffers);
+    let mut relay = Relay::resume(&request.client, &target, &mut request.record, &shared.buffers);
+    let chain = route_filters(&request.admitted.view, &request.record);
+    relay.limit(|direction| throttle(chain, direction, || request.admitted.live.client));
     let meter = ByteMeter::starting_at(target.received(), target.sent());
     let lease = lease.as_ref();
     let count = || {
@@ -155,8 +156,8 @@ pub(crate) async fn resume(
     request.admitted.set_close_reason(reason);
 }
 
-/// Lets the filters of the request's route account for it, until the result is dropped.
-fn inherit_request(view: &ListenerView, record: &HandoverRecord) -> Option<Vec<Box<dyn Any>>> {
+/// The filters of the route that the request has taken.
+fn route_filters<'v>(view: &'v ListenerView, record: &HandoverRecord) -> Option<&'v FilterChain> {
     let plan = match record.text("route") {
         Some(label) => {
             let index = view.config.routes().iter().position(|route| *route.label == *label)?;
@@ -164,7 +165,7 @@ fn inherit_request(view: &ListenerView, record: &HandoverRecord) -> Option<Vec<B
         }
         None => view.default.as_ref(),
     };
-    Some(FilterChain::within(plan?.filters.as_ref()?)?.inherit_request())
+    FilterChain::within(plan?.filters.as_ref()?)
 }
 
 /// A request that began in an earlier process. It is counted and logged however it ends.

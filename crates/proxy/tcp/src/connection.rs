@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use evenkeel_net::{
     Buffer, DialError, DrainSignal, Relay, RelayDirection, RelayTimeouts, ResumedRelay, Stream,
-    dial_with_tls, rt,
+    Throttle, dial_with_tls, rt,
 };
 use evenkeel_outcomes::Phase;
 use evenkeel_state::{
     AdmittedConnection, AttemptFailure, ByteMeter, ClientInfo, ErrorDetail, FailedAttempt, Lease,
-    Pool, RetryDecision, SendState, TargetSelector,
+    Pool, RetryDecision, SendState, TargetSelector, bandwidth_client,
 };
 use evenkeel_types::{AgentKind, ClientAddr, Destination, Reason};
 
@@ -278,6 +278,10 @@ impl ClientConnection {
     ) -> Reason {
         let Self { admitted, client, .. } = self;
         let target = relay.target();
+        if let Some(limits) = &admitted.view.bandwidth {
+            let client = bandwidth_client(admitted.live.client);
+            relay.limit(|direction| Some(Throttle::new(limits, direction, client)));
+        }
         admitted.live.set_target(lease.map(Lease::id));
         let is_resumed = self.stats.inherited.is_some();
         let measurement = lease.map_or(0, Lease::measurement);

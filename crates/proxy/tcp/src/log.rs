@@ -87,6 +87,7 @@ pub(crate) fn record(
         authentication: Duration::ZERO,
         request_scripts: Duration::ZERO,
         response_scripts: Duration::ZERO,
+        throttled: Duration::ZERO,
         queued: stats.queued,
         connected: None,
         responded: None,

@@ -1,6 +1,7 @@
 //! Connections of the TCP proxy in memory and in virtual time: the test plays clients and targets,
 //! and minutes pass instantly.
 
+mod bandwidth;
 mod replies;
 
 use evenkeel_test_support::memory;

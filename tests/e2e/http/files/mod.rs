@@ -1,5 +1,6 @@
 //! Static files.
 
+mod bandwidth;
 mod busy_site;
 mod downloads;
 mod headers;

@@ -3,6 +3,7 @@
 //! drives the client and the targets of the real binary, step by step.
 #![allow(clippy::disallowed_types, reason = "clients and targets of tests are no part of a plane")]
 
+mod bandwidth;
 mod cache;
 mod changes;
 mod faults;

@@ -41,7 +41,7 @@ use self::tunnel::{Tenant, TunnelService};
 use self::udp::UdpService;
 use crate::AccessList;
 use crate::RouteSet;
-use crate::{InheritedSetting, Jwt, RateLimit, Route};
+use crate::{Bandwidth, InheritedSetting, Jwt, RateLimit, Route};
 use evenkeel_policy::addresses::group::{
     AddressGroup, CLIENTS, PROXIES, hint_at_local_clients, read_proxies,
 };
@@ -163,6 +163,11 @@ section! {
     /// 9112 §9.6), as `nc -N` does. Turn it on if requests are expensive, as those for
     /// [model servers](../guides/model-servers.md) are.
     pub abort_on_close: bool = flag(false);
+    /// Limits the data rate of all its clients. Only with `protocol = "http"` or `"tcp"`.
+    pub bandwidth: Option<Arc<Bandwidth>> = one().inline();
+    let () = if bandwidth.is_some() && matches!(protocol, Some(Protocol::Udp | Protocol::Tunnel | Protocol::Dsr)) {
+        reader.conflict(LISTENER.bandwidth, "only HTTP and TCP listeners can have `bandwidth`", "remove it");
+    };
     /// Counts all requests of a client, whatever their routes, which may have limits of their own.
     /// Only with `protocol = "http"`.
     rate_limit: Option<RateLimit> = one().inline(),

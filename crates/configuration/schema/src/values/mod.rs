@@ -6,6 +6,7 @@ mod address_advice;
 pub mod certificate_name;
 pub mod command;
 pub mod credentials;
+pub mod data_rate;
 pub mod expiry;
 pub mod library_types;
 pub mod lists;

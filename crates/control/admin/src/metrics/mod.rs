@@ -1,6 +1,7 @@
 //! Collects the metrics, and serves them at `/metrics`.
 
 mod acme;
+mod bandwidth;
 mod cache;
 mod cluster;
 mod listeners;
@@ -101,6 +102,7 @@ pub(crate) fn collect(app: &AppState, snapshot: &Snapshot, sink: &mut dyn Metric
     cache::collect(sink, snapshot, app.registry.cache());
     scripts::collect(sink, snapshot, app.registry.script_stats());
     sharing::collect(sink, &app.registry);
+    bandwidth::collect(sink, &snapshot.bandwidth);
     vrrp::collect(sink, app.registry.routers());
     targets::collect(sink, snapshot);
     app.transitions.catch_up(app.registry.events());

@@ -18,6 +18,8 @@ impl RelayDirection {
     /// Sends the remaining bytes of `from`, which has failed, without a half-close.
     pub(super) async fn deliver_rest(&mut self, from: &Stream, to: &Stream) {
         self.finish = false;
+        // A wait for a limit would look like a receiver that has stalled.
+        self.throttle = None;
         let sending = async {
             let _ = poll_fn(|cx| self.poll(cx, from, to)).await;
             transmit(to).await;

@@ -1,5 +1,6 @@
-//! The state behind access rules: rate limits, concurrency limits, the keys of tokens, and logins.
+//! The state behind access rules: rate limits, concurrency and bandwidth limits, the keys of tokens, and logins.
 
+pub(crate) mod bandwidth;
 pub(crate) mod firewall;
 pub(crate) mod jwt;
 pub(crate) mod key_refresh;

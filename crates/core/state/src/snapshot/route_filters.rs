@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use evenkeel_config::{HeaderPatterns, Jwt, Listener, LoginProvider, Route};
 
+use crate::access::bandwidth::BandwidthLimits;
 use crate::access::firewall::FirewallRecord;
 use crate::access::jwt::{KeySet, KeySets, TokenVerifier};
 use crate::access::limits::{ConcurrencyLimit, RateLimiter};
@@ -79,6 +80,8 @@ pub struct FilterInput<'a> {
     pub identity_headers: &'a Arc<HeaderPatterns>,
     /// The [`uptime`](crate::uptime).
     pub now: Duration,
+    /// The bandwidth limits of the new configuration.
+    pub bandwidth: &'a BandwidthLimits,
     pub(crate) key_sets: &'a KeySets,
     pub(crate) logins: &'a [Arc<LoginState>],
 }

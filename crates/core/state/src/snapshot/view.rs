@@ -56,6 +56,8 @@ pub struct Snapshot {
     pub removed_pools: HashMap<PoolName, Arc<Pool>>,
     /// The keys for tokens, in the order of the configuration.
     pub key_sets: Vec<Arc<KeySet>>,
+    /// The bandwidth limits.
+    pub bandwidth: crate::access::bandwidth::BandwidthLimits,
     /// The login providers, in the order of the configuration.
     pub logins: Vec<Arc<LoginState>>,
     /// The certificates of listeners.
@@ -140,6 +142,7 @@ impl Snapshot {
             pools: HashMap::new(),
             removed_pools: HashMap::new(),
             key_sets: Vec::new(),
+            bandwidth: crate::access::bandwidth::BandwidthLimits::default(),
             logins: Vec::new(),
             secret,
             certificates: CertificateStore::default(),
@@ -187,6 +190,8 @@ pub struct ListenerView {
     pub handshakes: Arc<super::handshakes::HandshakeRoutes>,
     /// The pools behind the names of a DNS listener.
     pub zones: Option<DnsPools>,
+    /// Its own bandwidth limit.
+    pub bandwidth: Option<crate::access::bandwidth::TransferLimits>,
     /// Counts the offences of each client for `ban`.
     pub offences: Option<crate::access::limits::RateLimiter>,
     /// How many of the traces that begin here are reported; `None`: requests are not traced.

@@ -40,6 +40,8 @@ pub struct RequestRecord {
     pub request_scripts: Duration,
     /// How long scripts took for the response head.
     pub response_scripts: Duration,
+    /// How long its bodies waited for bandwidth limits.
+    pub throttled: Duration,
     /// How long it waited in the pool's queue.
     pub queued: Duration,
     /// When a connection to a target was last ready.
@@ -162,6 +164,7 @@ pub(crate) mod tests {
             authentication: Duration::ZERO,
             request_scripts: Duration::ZERO,
             response_scripts: Duration::ZERO,
+            throttled: Duration::ZERO,
             queued: Duration::ZERO,
             connected: None,
             responded: None,

@@ -57,6 +57,7 @@ impl RoutingState {
         }
         config.continue_from(&self.config);
         self.key_sets.apply(&config);
+        self.bandwidth.apply(&config);
         self.logins = crate::access::login::states_for(&config, &self.logins);
         self.config = Arc::new(config);
         if !old_pools.is_empty() || !self.agents.is_empty() {

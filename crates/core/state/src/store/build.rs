@@ -34,17 +34,14 @@ impl RoutingState {
         let (addresses, stale) = (&self.addresses, &self.stale);
         let location = |address: &TargetAddr| match address {
             TargetAddr::Ip(addr) => TargetLocation::fixed(DialAddr::Addresses(Arc::new([*addr]))),
-            TargetAddr::Unix(path) => {
-                TargetLocation::fixed(DialAddr::Unix(Arc::from(path.as_path())))
-            }
+            TargetAddr::Unix(path) => TargetLocation::fixed(DialAddr::Unix(path.as_path().into())),
             TargetAddr::Agent(agent) => TargetLocation::fixed(DialAddr::Agent(*agent)),
             TargetAddr::Name { host, port } => {
                 let known = addresses.get(host);
                 let ips = known.map(|known| known.iter()).unwrap_or_default();
+                let sockets = ips.map(|ip| SocketAddr::new(*ip, *port)).collect();
                 TargetLocation {
-                    dial_addr: DialAddr::Addresses(
-                        ips.map(|ip| SocketAddr::new(*ip, *port)).collect(),
-                    ),
+                    dial_addr: DialAddr::Addresses(sockets),
                     is_looked_up: known.is_some(),
                     stale: stale.get(host).copied(),
                 }
@@ -55,8 +52,8 @@ impl RoutingState {
         let admin_states = self.pool_admin_states();
         for (name, state) in &mut self.pools {
             let is_deployed = self.deployments.current.contains_key(name);
-            state.needs_refresh |=
-                std::mem::replace(&mut state.is_deployed, is_deployed) != is_deployed;
+            state.needs_refresh |= state.is_deployed != is_deployed;
+            state.is_deployed = is_deployed;
             let built = match (state.built.take(), std::mem::take(&mut state.needs_refresh)) {
                 (Some(built), false) => built,
                 (before, _) => {
@@ -87,17 +84,18 @@ impl RoutingState {
                 old => self.compile_listener(config, old.as_ref(), now),
             };
             self.compiled.insert(config.name.clone(), compiled.clone());
-            let zones = config.dns().zip(compiled.zones.clone());
+            let zones = (config.dns().zip(compiled.zones.clone()))
+                .and_then(|(dns, live)| DnsPools::new(dns, live, &pools, generation));
             listeners.insert(
                 config.name.clone(),
                 Arc::new(ListenerView {
-                    zones: zones
-                        .and_then(|(dns, live)| DnsPools::new(dns, live, &pools, generation)),
+                    zones,
                     certificates: certificates
                         .next_if(|next| next.files.listener == config.name)
                         .cloned(),
                     tracing: self.config.tracing.as_ref().map(|tracing| tracing.sample),
                     endpoint_guards: endpoint_guards.clone(),
+                    bandwidth: self.bandwidth.for_transfers(config, None),
                     ..build_listener(config, live, compiled, &pools, &endpoints, self.identity)
                 }),
             );
@@ -112,6 +110,7 @@ impl RoutingState {
             pools,
             removed_pools,
             key_sets: self.key_sets.all(),
+            bandwidth: self.bandwidth.clone(),
             logins: self.logins.clone(),
             secret: self.secret.clone(),
             certificates: self.certificates.clone(),
@@ -207,6 +206,7 @@ fn build_listener(
         guards: compiled.guards,
         next_routes: compiled.next_routes,
         endpoint_guards: None,
+        bandwidth: None,
         handshakes: compiled.handshakes,
         identity_headers: compiled.identity_headers,
         zones: None,

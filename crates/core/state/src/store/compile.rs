@@ -39,6 +39,7 @@ impl RoutingState {
             of_site: None,
             listener_tokens: tokens.as_ref(),
             now,
+            bandwidth: &self.bandwidth,
             key_sets,
             logins: &self.logins,
         };

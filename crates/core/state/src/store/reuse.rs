@@ -63,7 +63,7 @@ fn inherited_settings(listener: &Listener) -> impl PartialEq + '_ {
         (rate_limit, policies, jwt, settings)
     });
     let verifies_clients = listener.tls.as_ref().map(|tls| tls.clients.is_some());
-    (http, listener.jwt(), verifies_clients, &listener.http3)
+    (http, listener.jwt(), verifies_clients, &listener.http3, listener.bandwidth.is_some())
 }
 
 #[cfg(test)]

@@ -34,6 +34,7 @@ const SAMPLES: &[[&str; 3]] = &[
     ["rate_limit", "rate_limit.rate = '1000/s'", "rate_limit.burst = 500"],
     ["max_requests", "max_requests = 100", ""],
     ["max_body_bytes", "max_body_bytes = 100", ""],
+    ["bandwidth", "bandwidth.download = '100Mbit'", "bandwidth.upload = '10Mbit'"],
     ["ban_on", "ban_on = 418", ""],
     ["challenge", "challenge.when = 'always'", "challenge.except = '192.0.2.0/24'"],
     ["cache", "cache.session_cookies = 'user'", "cache.ttl = '1m'"],

@@ -40,7 +40,7 @@ pub(crate) trait FrameSource: Debug {
     }
 
     /// Writes the next data of a body of known length straight to a connection, if it can.
-    fn send_to(&self, _cx: &mut Context<'_>, _to: &Stream) -> SendFile {
+    fn send_to(&self, _cx: &mut Context<'_>, _to: &Stream, _max_bytes: u64) -> SendFile {
         SendFile::Unavailable
     }
 }

@@ -6,11 +6,12 @@
 
 use std::io;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use evenkeel_disk::SendFile;
 use evenkeel_http1::Head;
 use evenkeel_net::budget;
-use evenkeel_net::{Buffer, BufferPool, RelayDirection, RelayError};
+use evenkeel_net::{Buffer, BufferPool, RelayDirection, RelayError, Throttle};
 use evenkeel_types::Reason;
 
 use crate::body::endpoints::{BodyInput, BodySink, BodySource, FrameSource, Message};
@@ -40,6 +41,8 @@ pub(crate) enum BlockedOn {
     Filter,
     /// The receiver.
     Write,
+    /// A bandwidth limit.
+    Bandwidth,
 }
 
 /// One message in transit. Each call must be given the same [`Message`] and the same two sides.
@@ -50,6 +53,8 @@ pub(crate) struct Transfer {
     writer: MessageWriter,
     /// Boxed, because it is large and rarely needed.
     splice: Option<Box<RelayDirection>>,
+    /// Set if it has a bandwidth limit. It is then never spliced.
+    pub(crate) throttle: Option<Box<Throttle>>,
     mode: FramingMode,
     quick_acks_left: u8,
     blocked: BlockedOn,
@@ -77,6 +82,7 @@ impl Transfer {
             filters: BodyFilters::default(),
             writer: MessageWriter::new(message.head, encoding, buffers),
             splice: None,
+            throttle: None,
             mode,
             quick_acks_left: MAX_QUICK_ACKS,
             blocked: BlockedOn::Write,
@@ -142,6 +148,11 @@ impl Transfer {
     #[inline]
     pub(crate) fn moved(&self) -> u64 {
         self.writer.moved + self.splice.as_ref().map_or(0, |direct| direct.moved())
+    }
+
+    /// How long it has waited for bandwidth limits.
+    pub(crate) fn throttled(&self) -> Duration {
+        self.throttle.as_ref().map_or(Duration::ZERO, |throttle| throttle.waited())
     }
 
     /// Whether the whole message has been written and flushed.
@@ -312,7 +323,7 @@ impl Transfer {
             } else if !from.buffer.is_empty() {
                 // Only framing was consumed; payload may follow it in the buffer.
             } else if let Some(sent) = self.poll_send_file(cx, from.input, to) {
-                ready!(sent);
+                ready!(sent)?;
                 ready!(self.poll_proceed(cx, to))?;
             } else if let Poll::Ready(filled) = self.reader.poll_fill(cx, from) {
                 filled?;
@@ -410,18 +421,44 @@ impl Transfer {
         buffer: &mut Buffer,
         to: BodySink<'_>,
     ) -> Poll<Result<(), TransferError>> {
+        let allowed = ready!(self.poll_allowance(cx, self.writer.queued_bytes(), to))?;
         self.blocked = BlockedOn::Write;
         let chain = self.filters.0.as_mut().filter(|chain| chain.reads_data);
         let data = match &chain {
             Some(chain) => chain.data(),
             None => self.reader.data(message.body, buffer),
         };
-        match (ready!(self.writer.poll_write(cx, message.head, data, to)), chain) {
-            (Ok(written), Some(chain)) => chain.consume(written),
-            (Ok(written), None) => self.reader.consume(buffer, written),
-            (Err(error), _) => return Poll::Ready(Err(self.record_write_error(&error))),
+        let written = match ready!(self.writer.poll_write(cx, message.head, &data[..allowed], to)) {
+            Ok(written) => written,
+            Err(error) => return Poll::Ready(Err(self.record_write_error(&error))),
+        };
+
+        match chain {
+            Some(chain) => chain.consume(written),
+            None => self.reader.consume(buffer, written),
+        }
+        if let Some(throttle) = &mut self.throttle {
+            throttle.consume(written);
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// How many of the `wanted` bytes of data may be written now.
+    #[inline]
+    fn poll_allowance(
+        &mut self,
+        cx: &mut Context<'_>,
+        wanted: usize,
+        to: BodySink<'_>,
+    ) -> Poll<Result<usize, TransferError>> {
+        let Some(throttle) = &mut self.throttle else { return Poll::Ready(Ok(wanted)) };
+        if let Poll::Ready(allowed) = throttle.poll_allowance(cx, wanted) {
+            return Poll::Ready(Ok(allowed));
+        }
+
+        ready!(self.poll_flush(cx, to))?;
+        self.blocked = BlockedOn::Bandwidth;
+        Poll::Pending
     }
 
     #[inline]
@@ -476,26 +513,41 @@ impl Transfer {
         cx: &mut Context<'_>,
         from: BodyInput<'_>,
         to: BodySink<'_>,
-    ) -> Option<Poll<()>> {
+    ) -> Option<Poll<Result<(), TransferError>>> {
         let (BodyInput::Frames(source), BodySink::Http1(stream)) = (from, to) else { return None };
-        let BodyDecoder::Frames(FrameDecoder { left: Some(left), .. }) = &mut self.reader.decoder
-        else {
+        let BodyDecoder::Frames(FrameDecoder { left: Some(left), .. }) = self.reader.decoder else {
             return None;
         };
         if self.writer.encoding != Encoding::Bare || !self.filters.is_empty() {
             return None;
         }
-        self.blocked = match source.send_to(cx, stream) {
+
+        let wanted = usize::try_from(left).unwrap_or(usize::MAX);
+        let allowed = match self.poll_allowance(cx, wanted, to) {
+            Poll::Ready(Ok(allowed)) => allowed as u64,
+            other => return Some(other.map_ok(drop)),
+        };
+        self.blocked = match source.send_to(cx, stream, allowed) {
             SendFile::Sent(bytes) => {
-                *left -= bytes as u64;
-                self.writer.moved += bytes as u64;
-                return Some(Poll::Ready(()));
+                self.record_sent_file(bytes);
+                return Some(Poll::Ready(Ok(())));
             }
             SendFile::WaitsForDisk => BlockedOn::Read,
             SendFile::WaitsForSocket => BlockedOn::Write,
             SendFile::Unavailable => return None,
         };
         Some(Poll::Pending)
+    }
+
+    fn record_sent_file(&mut self, bytes: usize) {
+        if let BodyDecoder::Frames(FrameDecoder { left: Some(left), .. }) = &mut self.reader.decoder
+        {
+            *left -= bytes as u64;
+        }
+        self.writer.moved += bytes as u64;
+        if let Some(throttle) = &mut self.throttle {
+            throttle.consume(bytes);
+        }
     }
 
     /// Called after each read into the empty buffer. Lets `splice` take over if that is worthwhile.
@@ -513,6 +565,7 @@ impl Transfer {
             && beyond >= MIN_SPLICE_BYTES
             && self.writer.encoding == Encoding::Bare
             && self.data_filters().is_none()
+            && self.throttle.is_none()
         {
             // What is in the buffer goes first; the rest bypasses it.
             self.reader.decode(from.buffer, ReadOptions::default())?;

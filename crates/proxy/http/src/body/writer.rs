@@ -97,6 +97,11 @@ impl MessageWriter {
             || self.progress == Progress::EndQueued
     }
 
+    /// How many bytes of data are queued.
+    pub(super) fn queued_bytes(&self) -> usize {
+        self.data_left
+    }
+
     /// Whether the end has been queued.
     #[inline]
     pub(super) fn is_ended(&self) -> bool {
@@ -137,7 +142,7 @@ impl MessageWriter {
         }
     }
 
-    /// Writes some of the output. `data` is the queued data; returns how much of it was written.
+    /// Writes some of the output. `data` is the queued data, or its first part. Returns how much of it was written.
     #[inline]
     pub(super) fn poll_write(
         &mut self,
@@ -147,7 +152,6 @@ impl MessageWriter {
         to: BodySink<'_>,
     ) -> Poll<io::Result<usize>> {
         self.is_unflushed = true;
-        let data = &data[..self.data_left];
         let written = ready!(match to {
             BodySink::Http1(stream) => self.poll_write_text(cx, head.as_bytes(), data, stream),
             BodySink::Frames(sink) => self.poll_send_frame(cx, head, data, sink),
@@ -206,8 +210,8 @@ impl MessageWriter {
         let prefix = self.prefix.as_deref().map_or(&[][..], Vec::as_slice);
 
         // A socket takes megabytes of a body that is in memory.
-        let suffix = if data.len() > budget::TURN_BYTES { &[] } else { self.suffix };
         let data = &data[..data.len().min(budget::TURN_BYTES)];
+        let suffix = if data.len() < self.data_left { &[] } else { self.suffix };
 
         let parts = [head, prefix, data, suffix];
         let has_framing = !prefix.is_empty() || !suffix.is_empty();

@@ -7,8 +7,8 @@ use std::task::{Context, Poll, ready};
 
 use evenkeel_config::DEFAULT_BUFFER_BYTES;
 use evenkeel_http1::Framing;
-use evenkeel_net::budget;
 use evenkeel_net::rt::Instant;
+use evenkeel_net::{Direction, budget};
 use evenkeel_state::Pool;
 use evenkeel_types::Reason;
 
@@ -16,7 +16,7 @@ use super::{ConnectionNext, Exchange};
 use crate::body::framing::{BodyDecoder, FramingMode};
 use crate::body::reader::TransferError;
 use crate::body::spool::{Filled, SpooledBody};
-use crate::filters::{FilterChain, ReadError, buffering};
+use crate::filters::{FilterChain, ReadError, buffering, throttle};
 use crate::message::event_stream::is_stream_type;
 use crate::message::request::request_limits;
 use crate::message::response::Response;
@@ -100,12 +100,20 @@ impl Exchange<'_> {
         let limits = request_limits(&self.view.http.settings);
         let body = self
             .spool(self.client.transport.decoder(self.request.framing, &limits, false), max_bytes);
+        let mut limit = throttle(self.chain(), Direction::Upload, || self.client_addr());
+        self.request.filter_state.is_body_charged = true;
         loop {
+            let before = body.moved();
             let step = receive_from_client(self.client, timeouts, |client, cx| {
                 body.poll_fill(cx, &mut client.source())
             });
+            let filled = step.await.map_err(ReadError::of_wait)??;
+            if let Some(throttle) = &mut limit {
+                throttle.pay((body.moved() - before) as usize).await;
+                self.stats.throttled = throttle.waited();
+            }
 
-            match step.await.map_err(ReadError::of_wait)?? {
+            match filled {
                 _ if body.moved() > max_bytes => {
                     return Err(ReadError::Reject(Reason::BodyTooLarge));
                 }

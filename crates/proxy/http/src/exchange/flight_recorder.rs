@@ -55,6 +55,7 @@ impl Exchange<'_> {
             authentication: stats.filter_times.authentication,
             request_scripts: stats.filter_times.request_scripts,
             response_scripts: stats.filter_times.response_scripts,
+            throttled: stats.throttled,
             queued: stats.queued,
             connected: Some(stats.connected).filter(|time| stats.reused || !time.is_zero()),
             responded: Some(stats.first_byte).filter(|time| !time.is_zero()),

@@ -4,15 +4,15 @@
 use std::future::poll_fn;
 
 use evenkeel_http1::{Framing, Method, Version};
-use evenkeel_net::Stream;
 use evenkeel_net::rt::Instant;
+use evenkeel_net::{Direction, Stream};
 use evenkeel_state::AttemptClient;
 use evenkeel_types::Reason;
 
 use super::{ConnectionNext, Exchange};
 use crate::body::endpoints::Message;
 use crate::body::transfer::Transfer;
-use crate::filters::{Phase, challenge_page, error_page, login_page};
+use crate::filters::{Phase, challenge_page, error_page, login_page, throttle};
 use crate::message::grpc::{error_trailers, is_server_error, status_from_trailers};
 use crate::message::response::{Response, UNSENT_HEADER};
 use crate::message::target::{BYPASS_DETAIL, REWRITE_DETAIL};
@@ -66,21 +66,18 @@ impl Exchange<'_> {
             ResponseBody::Whole(..) => {}
             _ => self.filter_response_body(response),
         }
-        if self.chain().is_some() {
+        let mut limit = None;
+        if let Some(chain) = self.chain() {
             // A custom filter may have changed it. The target is still judged by its own.
             self.stats.status = response.head.status();
+            limit = throttle(Some(chain), Direction::Download, || self.client_addr());
         }
-        if (301..=308).contains(&self.stats.status) {
-            self.note_redirect(&response.head);
-        }
-        self.note_occupied_target(source, response.framing);
-        if self.request.is_last {
-            self.announce_close(response, source);
-        }
+        self.before_sending(response, source);
 
         let message = Message { head: &response.head, body: source.whole_body() };
         let decoder = source.decoder(response.framing);
         let mut download = Transfer::new(message, decoder, response.mode, &self.shared.buffers);
+        download.throttle = limit;
         self.client.skip_sent_byte(&mut download, message.head);
         if !response.body_filters.is_empty() && response.framing != Framing::None {
             download.set_filters(std::mem::take(&mut response.body_filters), message);
@@ -115,9 +112,25 @@ impl Exchange<'_> {
         if let Some(time) = delivery.clock.client_time(self.ended) {
             self.stats.client_download = time;
         }
+        if download.throttle.is_some() {
+            let of_upload = source.upload().map(Transfer::throttled).unwrap_or_default();
+            self.stats.throttled += download.throttled() + of_upload;
+        }
         match delivered {
             Ok(()) => self.finish(response, source, &download),
             Err(error) => Box::pin(self.abort(error, response, source, &mut download)).await,
+        }
+    }
+
+    /// Acts on the final head of a response.
+    #[inline]
+    fn before_sending(&mut self, response: &Response, source: &ResponseBody<'_>) {
+        if (301..=308).contains(&self.stats.status) {
+            self.note_redirect(&response.head);
+        }
+        self.note_occupied_target(source, response.framing);
+        if self.request.is_last {
+            self.announce_close(response, source);
         }
     }
 
@@ -133,6 +146,7 @@ impl Exchange<'_> {
         if is_complete
             && response.close
             && response.body_filters.is_empty()
+            && !self.chain().is_some_and(|chain| chain.has(Phase::Bandwidth))
             && let Some(socket) = self.client.transport.http1().and_then(Stream::socket)
         {
             socket.announce_drop();

@@ -4,6 +4,7 @@ use evenkeel_net::{Probing, Relay, RelayDirection, RelayTimeouts};
 use evenkeel_types::{HandoverRecord, Reason};
 
 use super::{ConnectionNext, Exchange};
+use crate::filters::throttle;
 use crate::message::response::Response;
 use crate::sources::pool::PoolSource;
 use crate::upgraded_relay::{self, UpgradedRelay};
@@ -34,6 +35,7 @@ impl Exchange<'_> {
         let client_stream = self.client.transport.upgraded(&mut client_stream);
         let target_stream = target.transport.upgraded(&mut target_stream);
         let mut relay = Relay::new(client_stream, target_stream, up, down, timeout);
+        relay.limit(|direction| throttle(self.chain(), direction, || self.client_addr()));
         if response.head.get_all("upgrade").any(|name| name.eq_ignore_ascii_case(b"websocket")) {
             relay.expect_websocket();
         }

@@ -78,10 +78,10 @@ impl FrameSource for FileBody {
         matches!(self, Self::Large(reader) if reader.borrow_mut().prepare_sending())
     }
 
-    fn send_to(&self, cx: &mut Context<'_>, to: &Stream) -> SendFile {
+    fn send_to(&self, cx: &mut Context<'_>, to: &Stream, max_bytes: u64) -> SendFile {
         match self {
             Self::Small(_) => SendFile::Unavailable,
-            Self::Large(reader) => reader.borrow_mut().send_to(cx, to),
+            Self::Large(reader) => reader.borrow_mut().send_to(cx, to, max_bytes),
         }
     }
 }

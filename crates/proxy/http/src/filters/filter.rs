@@ -135,6 +135,8 @@ pub(crate) enum Phase {
     Rejection,
     /// Has no method: the exchange buffers bodies as the filter says.
     Buffering,
+    /// Has no method either: transfers wait for the filter's limits.
+    Bandwidth,
     /// Has no method either: the exchange asks the cache before the pool.
     Caching,
     /// Has no method either: the client's head is kept for another route.

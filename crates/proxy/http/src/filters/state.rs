@@ -14,6 +14,8 @@ pub(crate) struct FilterState {
     pub(crate) stop: Option<Stop>,
     /// The most payload bytes that may be read from the client.
     pub(crate) max_body_bytes: Option<u64>,
+    /// The request's body has been charged to the bandwidth limits.
+    pub(crate) is_body_charged: bool,
     /// Another route has handed the request over.
     pub(crate) is_handed_over: bool,
     /// The positions in the chain of the filters that are to resume, as a bit set.

@@ -64,7 +64,7 @@ impl<'s> ResponseBody<'s> {
     }
 
     /// The request, if it is being sent to the source.
-    fn upload(&self) -> Option<&Transfer> {
+    pub(crate) fn upload(&self) -> Option<&Transfer> {
         if let Self::Pool(pool) = self { pool.upload.as_deref() } else { None }
     }
 }
@@ -139,6 +139,10 @@ impl Delivery<'_, '_> {
             !self.is_grpc && upload.is_some_and(|upload| upload.blocked() != BlockedOn::Write);
         let waiting = match blocked {
             BlockedOn::Write => WaitPhase::ClientWrite(self.download.moved()),
+            BlockedOn::Bandwidth => WaitPhase::Bandwidth,
+            _ if upload.is_some_and(|upload| upload.blocked() == BlockedOn::Bandwidth) => {
+                WaitPhase::Bandwidth
+            }
             BlockedOn::Read if awaits_upload => WaitPhase::BothBodies(moved),
             BlockedOn::Read | BlockedOn::Filter => WaitPhase::ResponseBody(moved),
         };

@@ -45,6 +45,8 @@ pub(crate) struct RequestStats {
     /// How long the request waited for the client's body, and the response for the client to read.
     pub(crate) client_upload: Duration,
     pub(crate) client_download: Duration,
+    /// How long its bodies waited for bandwidth limits.
+    pub(crate) throttled: Duration,
     /// The target has ended a gRPC call with a server error.
     pub(crate) has_grpc_failed: bool,
     pub(crate) has_long_response: bool,

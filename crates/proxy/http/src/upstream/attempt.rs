@@ -310,6 +310,8 @@ impl<'a> Attempt<'a> {
             // Bytes of the response head do not count as progress, so a target cannot extend the
             // timeout by trickling them.
             WaitPhase::Response(moved)
+        } else if self.upload.blocked() == BlockedOn::Bandwidth {
+            WaitPhase::Bandwidth
         } else if self.upload.blocked() != BlockedOn::Write {
             if self.expects_continue && self.upload.is_untouched() {
                 WaitPhase::Continue(moved)

@@ -25,6 +25,8 @@ pub(crate) enum WaitPhase {
     /// The response has begun before the end of the request, and neither continues.
     BothBodies(u64),
     ClientWrite(u64),
+    /// A bandwidth limit, which has no timeout. Its time counts as the client's.
+    Bandwidth,
 }
 
 impl WaitPhase {
@@ -36,7 +38,11 @@ impl WaitPhase {
     fn is_for_client(self) -> bool {
         matches!(
             self,
-            Self::RequestBody(_) | Self::Continue(_) | Self::BothBodies(_) | Self::ClientWrite(_)
+            Self::RequestBody(_)
+                | Self::Continue(_)
+                | Self::BothBodies(_)
+                | Self::ClientWrite(_)
+                | Self::Bandwidth
         )
     }
 }
@@ -115,6 +121,7 @@ impl WaitClock {
             WaitPhase::Continue(_) | WaitPhase::Response(_) => limited(timeouts.response()),
             WaitPhase::ResponseBody(_) | WaitPhase::BothBodies(_) => idle(),
             WaitPhase::ClientWrite(_) => timeouts.download(),
+            WaitPhase::Bandwidth => Duration::MAX,
         }
     }
 

@@ -435,6 +435,7 @@ fn every_key_of_the_definition_is_accepted() {
         PASSWORD,
         TOKEN,
         "ban_on: [401, 404]",
+        "bandwidth: {download: 15Mbit, client_upload: 1MiB}",
         "buffer: true",
         "challenge: {when: always}",
         "compress: true",

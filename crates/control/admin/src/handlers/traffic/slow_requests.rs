@@ -63,7 +63,16 @@ fn request(pool: &PoolName, record: &RecorderEntry) -> RecordedRequest {
     let flight = &record.request;
     let micros = |time: Duration| time.as_micros() as u64;
     let address = |target| record.address(target).map(ToString::to_string);
-    let [queue_us, retries_us, connect_us, first_byte_us, body_us] = flight.phases().map(micros);
+    let mut phases = flight.phases().map(micros);
+
+    // A download waits for its limit in the last phase, and an upload in an earlier one.
+    let mut bandwidth_us = 0;
+    for phase_us in phases.iter_mut().rev() {
+        let part_us = (micros(flight.throttled) - bandwidth_us).min(*phase_us);
+        *phase_us -= part_us;
+        bandwidth_us += part_us;
+    }
+    let [queue_us, retries_us, connect_us, first_byte_us, body_us] = phases;
     let failed_attempts = flight.failed_attempts.iter().map(|failed| FailedTry {
         target: address(failed.target),
         reason: failed.reason.to_string(),
@@ -89,6 +98,7 @@ fn request(pool: &PoolName, record: &RecorderEntry) -> RecordedRequest {
             connect_us,
             first_byte_us,
             body_us,
+            bandwidth_us,
         },
         failed_tries: failed_attempts.collect(),
     }

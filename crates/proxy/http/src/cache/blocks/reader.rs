@@ -121,8 +121,8 @@ impl FrameSource for BlockReader {
         Poll::Ready(Ok(if length == 0 { Frame::End } else { Frame::Data(&space[..length]) }))
     }
 
-    fn send_to(&self, cx: &mut Context<'_>, to: &Stream) -> SendFile {
-        self.0.borrow_mut().send_to(cx, to)
+    fn send_to(&self, cx: &mut Context<'_>, to: &Stream, max_bytes: u64) -> SendFile {
+        self.0.borrow_mut().send_to(cx, to, max_bytes)
     }
 }
 
@@ -150,10 +150,10 @@ impl Reader {
         Poll::Ready(Ok(0))
     }
 
-    fn send_to(&mut self, cx: &mut Context<'_>, to: &Stream) -> SendFile {
+    fn send_to(&mut self, cx: &mut Context<'_>, to: &Stream, max_bytes: u64) -> SendFile {
         let Source::File { reader, .. } = &mut self.source else { return SendFile::Unavailable };
 
-        let sent = reader.send_to(cx, to);
+        let sent = reader.send_to(cx, to, max_bytes);
         match sent {
             SendFile::Sent(length) => self.advance(length),
             SendFile::WaitsForSocket => self.disk_deadline = None,

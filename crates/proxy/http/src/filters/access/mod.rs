@@ -1,6 +1,7 @@
 //! Filters that decide who may use a route, and how much.
 
 pub(super) mod address;
+pub(super) mod bandwidth;
 pub(super) mod basic_auth;
 pub(super) mod body_limit;
 mod budget;

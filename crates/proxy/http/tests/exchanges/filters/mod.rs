@@ -1,5 +1,6 @@
 //! Tests of route filters: authentication, external filters, mirroring and compression.
 
+mod bandwidth;
 pub(crate) mod bypass;
 pub(crate) mod challenge;
 mod compression;
