@@ -3,6 +3,7 @@
 
 mod affinity;
 mod backend;
+mod bandwidth;
 mod cache;
 mod client_limit;
 mod conditions;

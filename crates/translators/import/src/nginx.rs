@@ -2,6 +2,7 @@
 
 mod accel;
 mod auth;
+mod bandwidth;
 mod cache;
 mod content;
 mod directives;

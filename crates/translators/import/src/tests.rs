@@ -3,6 +3,7 @@
 
 mod access;
 mod balancing;
+mod bandwidth;
 mod caches;
 mod certbot;
 mod completeness;

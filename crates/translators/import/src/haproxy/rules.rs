@@ -5,7 +5,6 @@ use std::rc::Rc;
 use evenkeel_http_filters::HeaderRules;
 use evenkeel_types::Regex;
 
-use super::backend;
 use super::cache::CacheActions;
 use super::client_limit::ClientLimit;
 use super::conditions::{Condition, Layer, RuleContext};
@@ -13,6 +12,7 @@ use super::responses::{error_file, monitor_page, redirect, response, template, w
 use super::retries::exempts_post;
 use super::sections::{Proxy, Sections};
 use super::server::ListenPort;
+use super::{backend, bandwidth};
 use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
 use crate::request_set::{Field, RequestSet};
@@ -304,6 +304,12 @@ impl<'a> RuleInterpreter<'a> {
             match (action, holds) {
                 (_, Some(false)) => continue,
                 (["cache-use" | "cache-store", ..], _) => self.cache.add(line, holds),
+                (["set-bandwidth-limit", arguments @ ..], Some(true))
+                    if self.view.layer == Layer::Http =>
+                {
+                    bandwidth::translate(proxy, line, arguments, &mut self.route);
+                }
+                (["set-bandwidth-limit", ..], _) => bandwidth::note_untranslated(line),
                 (["allow" | "accept"], Some(true)) => {
                     self.case.cite(line);
                     break;

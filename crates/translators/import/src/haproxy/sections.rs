@@ -21,7 +21,7 @@ const SETTINGS: &str = "bind, mode http, mode tcp, acl, default_backend, server,
     timeout http-request, timeout http-keep-alive, option httpchk, http-check, option redis-check, option pgsql-check, \
     option mysql-check, option smtpchk, option forwardfor, option httplog, option tcplog, option allbackups, no option, \
     option tcp-check, tcp-check, option ssl-hello-chk, errorfile, option abortonclose, option originalto, unique-id-header, \
-    option external-check, external-check";
+    option external-check, external-check, filter bwlim-*";
 
 pub(super) const GLOBAL_NOTES: &[NoteRule] = &[
     (

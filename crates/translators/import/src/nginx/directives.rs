@@ -21,7 +21,8 @@ const TRANSLATED: &str = "server, upstream, location, limit_except, if, listen, 
     fastcgi_send_timeout, fastcgi_buffering, fastcgi_request_buffering, fastcgi_buffer_size, fastcgi_max_temp_file_size, \
     fastcgi_next_upstream, fastcgi_next_upstream_tries, absolute_redirect off, proxy_cache, proxy_cache_key, \
     proxy_cache_valid, proxy_cache_use_stale, proxy_cache_bypass, proxy_no_cache, fastcgi_cache, fastcgi_cache_key, \
-    fastcgi_cache_valid, fastcgi_cache_use_stale, fastcgi_cache_bypass, fastcgi_no_cache, valid_referers";
+    fastcgi_cache_valid, fastcgi_cache_use_stale, fastcgi_cache_bypass, fastcgi_no_cache, valid_referers, limit_rate, \
+    limit_rate_after";
 
 pub(super) const SCRIPTS: &str = "fastcgi_pass, uwsgi_pass, scgi_pass";
 
@@ -116,7 +117,7 @@ pub(super) const REMARKS: &[NoteRule] = &[
     (Missing, "geoip*, split_clients", "its variables cannot be computed"),
     (
         Required,
-        "limit_conn, limit_rate",
+        "limit_conn",
         "there is no such limit for each client; see docs/guides/access-control.md",
     ),
     (
@@ -143,7 +144,7 @@ pub(super) const REMARKS: &[NoteRule] = &[
     ),
     (
         Unneeded,
-        "limit_conn_*, limit_rate_*, sub_filter_*, userid_*, mirror_*, mirror off, userid off, proxy_store off, charset off, \
+        "limit_conn_*, sub_filter_*, userid_*, mirror_*, mirror off, userid off, proxy_store off, charset off, \
                 proxy_ignore_client_abort off, http3 on",
         "it has no effect by itself",
     ),

@@ -13,7 +13,7 @@ use super::rewrite::RewriteInterpreter;
 use super::scope::Scope;
 use super::upstream::Destination;
 use super::variables::{Connection, Variables};
-use super::{auth, cache, proxy, response_headers};
+use super::{auth, bandwidth, cache, proxy, response_headers};
 use crate::draft::DraftConfig;
 use crate::request_set::RequestSet;
 use crate::routes::RequestCase;
@@ -345,6 +345,7 @@ impl<'a, 'l: 'a> PhaseInterpreter<'a, 'l> {
 
     fn finish(&mut self, draft: &mut DraftConfig, route: &mut Table) -> RuleResult {
         self.compress(route);
+        bandwidth::translate(&self.scope, route);
         if route.number(key!("max_body_bytes")) == Some(DEFAULT_BODY_BYTES) {
             route.unset(key!("max_body_bytes"));
         }
