@@ -49,14 +49,12 @@ impl RouterNode {
         membership.modify(|group, now| group.handle_report(&self.name, report, now));
     }
 
-    /// Names the pool for which this machine has handed the addresses over, if it has.
+    /// Names the pool for which this machine has handed the addresses over, if it has lost one.
     pub(super) fn handover_reason(&self, membership: &Membership) -> Option<String> {
         let successor = membership.read(Group::successor)?;
         let snapshot = self.registry.snapshot();
-        let is_regained =
-            |name| [PoolId::of(name), PoolId::of_share(name)].contains(&successor.pool);
 
-        let pool = snapshot.pools.keys().find(|name| is_regained(name))?;
+        let pool = snapshot.pools.keys().find(|name| PoolId::of(name) == successor.pool)?;
         Some(format!("it has lost pool {pool}, which {} reaches", successor.address))
     }
 
