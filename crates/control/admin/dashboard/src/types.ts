@@ -318,7 +318,7 @@ export interface RecordedRequest {
   reason: string;
   detail: string | null;
   total_us: number;
-  phases: Record<"authentication_us" | "scripts_us" | "queue_us" | "retries_us" | "connect_us" | "first_byte_us" | "body_us", number>;
+  phases: Record<"authentication_us" | "scripts_us" | "queue_us" | "retries_us" | "connect_us" | "first_byte_us" | "body_us" | "bandwidth_us", number>;
   failed_tries: { target: string | null; reason: string; after_us: number }[];
 }
 

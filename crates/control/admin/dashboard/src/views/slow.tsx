@@ -8,6 +8,7 @@ import type { RecordedRequest, Slow } from "../types";
 const PHASES = [
   ["authentication_us", "authentication"], ["scripts_us", "scripts"],
   ["queue_us", "queue"], ["retries_us", "retries"], ["connect_us", "connect"], ["first_byte_us", "first byte"], ["body_us", "body"],
+  ["bandwidth_us", "bandwidth"],
 ] as const;
 
 export function SlowPage() {
