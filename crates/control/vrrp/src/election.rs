@@ -10,7 +10,6 @@ use std::time::Duration;
 use evenkeel_types::Reason;
 
 use crate::advertisement::{PRIORITY_RESIGN, Version};
-use crate::reception::silence::DEAFNESS_TIME;
 use crate::score::Score;
 
 /// With this priority, the addresses belong to the node itself, which never waits for others.
@@ -18,6 +17,9 @@ pub(crate) const PRIORITY_OWNER: u8 = 255;
 /// A node that serves nothing takes the addresses only if no other node does: an error response is
 /// better than none.
 const PRIORITY_UNFIT: u8 = 1;
+/// The shortest silence that counts as deafness. With the default interval, a deaf backup knows that
+/// before it would take over.
+pub(crate) const DEAFNESS_TIME: Duration = Duration::from_millis(2750);
 /// Bounds the delay of a stop if there is no backup.
 const MAX_SUCCESSOR_WAIT: Duration = Duration::from_secs(1);
 /// How long a deaf node keeps the addresses after it has resigned. It may still respond to ARP, which

@@ -3,13 +3,12 @@
 
 use std::time::Duration;
 
+use crate::election::DEAFNESS_TIME;
+
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// Exceeds the default interval of advertisements, so that a backup needs no tests.
 const TICKS_BEFORE_TESTS: u32 = 5;
-/// With the default interval, a deaf backup knows that before it would take over.
-const TICKS_BEFORE_DEAFNESS: u32 = 11;
-/// The shortest silence that counts as deafness.
-pub(crate) const DEAFNESS_TIME: Duration = TICK.saturating_mul(TICKS_BEFORE_DEAFNESS);
+const TICKS_BEFORE_DEAFNESS: u32 = (DEAFNESS_TIME.as_millis() / TICK.as_millis()) as u32;
 
 /// The number of ticks since something has arrived.
 #[derive(Debug, Clone, Copy, Default)]
