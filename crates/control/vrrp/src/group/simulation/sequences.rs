@@ -6,7 +6,7 @@
 
 use evenkeel_test_size::test_size;
 
-use super::network::{Link, Network, PAIR, Pool, Server, Setup};
+use super::network::{Link, Network, PAIR, Server, Setup};
 
 const SHOP: usize = 0;
 const WIKI: usize = 1;
@@ -73,7 +73,7 @@ fn apply(network: &mut Network, event: Event, active: usize) {
             for index in backups.chain([active]) {
                 let pools = &mut network.machines[index].pools;
                 if event == Event::AddSite {
-                    pools.entry(NEW_SITE).or_insert_with(Pool::default);
+                    pools.entry(NEW_SITE).or_default();
                 } else {
                     pools.remove(&BLOG);
                 }
