@@ -24,6 +24,10 @@ fn config(state: &Path, origin: &Origin) -> Config {
 }
 
 fn visit(proxy: &Evenkeel, visitor: usize, path: &str) -> u16 {
+    response_to(proxy, visitor, path).status
+}
+
+fn response_to(proxy: &Evenkeel, visitor: usize, path: &str) -> evenkeel_testkit::Response {
     let mut client = Client::connect(proxy.web());
     client.send(format!(
         "GET {path}?key={SECRET} HTTP/1.1\r\nhost: a.test\r\nx-forwarded-for: 192.0.2.{}\r\n\
@@ -32,7 +36,7 @@ fn visit(proxy: &Evenkeel, visitor: usize, path: &str) -> u16 {
         1 + visitor % 7,
         100 + visitor % 2,
     ));
-    client.response("GET").status
+    client.response("GET")
 }
 
 #[track_caller]
@@ -201,8 +205,10 @@ fn the_totals_agree_with_goaccess() {
     let proxy = start(config.replace("history = true", "history.rate = 1"));
 
     // More than the history stores at that rate, however slow the machine is.
+    let mut body_bytes = 0;
     for visitor in 0..1_500 {
-        visit(&proxy, visitor, ["/", "/a", "/b"][visitor % 3]);
+        body_bytes +=
+            response_to(&proxy, visitor, ["/", "/a", "/b"][visitor % 3]).body.len() as u64;
     }
     let report = wait_for_requests(&proxy, 1_500);
     assert!(report.is_sampled);
@@ -218,5 +224,8 @@ fn the_totals_agree_with_goaccess() {
     let Totals { requests, visitors, bytes_out, .. } = report.totals;
     let theirs = ["valid_requests", "unique_visitors", "bandwidth"]
         .map(|key| general[key].as_u64().unwrap());
-    assert_eq!([requests, visitors, bytes_out], theirs);
+    assert_eq!([requests, visitors, body_bytes], theirs);
+
+    // The history also counts the heads, which all have the same length here.
+    assert!(bytes_out > body_bytes && (bytes_out - body_bytes) % requests == 0, "{bytes_out}");
 }

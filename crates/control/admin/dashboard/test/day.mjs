@@ -177,7 +177,10 @@ async function compareWithGoAccess() {
 
   const total = (key) => ours.sites.reduce((sum, { totals }) => sum + totals[key], 0);
   const { general } = goaccess(lines);
-  assert.deepEqual([total("requests"), total("bytes_out")], [general.valid_requests, general.bandwidth]);
+  assert.equal(total("requests"), general.valid_requests);
+  // The log has only the bodies, and the history also has the heads.
+  const headBytes = (total("bytes_out") - general.bandwidth) / total("requests");
+  assert.ok(headBytes > 30 && headBytes < 400, `${headBytes} bytes for each head`);
 
   // As the reference says, GoAccess takes curl for a person, and a failed request for a view.
   const withoutCurl = lines.filter((line) => !line.includes('"curl/'));

@@ -91,6 +91,13 @@ impl<'o> LineWriter<'o> {
         }
     }
 
+    /// The bytes of a response. The Common and Combined formats leave out those of its head.
+    #[inline(always)]
+    pub fn response_bytes(&mut self, total: u64, head: u64) {
+        let is_clf = matches!(self.format, LineFormat::Common | LineFormat::Combined);
+        self.number("bytes_out", if is_clf { total.saturating_sub(head) } else { total });
+    }
+
     /// Fields that were written before, in the same format.
     pub fn append_raw(&mut self, fields: &[u8]) {
         self.out.extend_from_slice(fields);
@@ -442,7 +449,7 @@ mod tests {
             line.absent("referer");
             line.bytes("user_agent", b"curl/8 (\"x\") \\\n\x7f\xc3\xa9\xff");
             line.number("status", 200);
-            line.number("bytes_out", 17);
+            line.response_bytes(117, 100);
             line.text("end", "finished");
         };
         let common = r#"10.0.0.1 - - "GET /a\x22b c HTTP/1.1" 200 17"#;

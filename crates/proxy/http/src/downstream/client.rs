@@ -238,6 +238,12 @@ impl Downstream {
         }
     }
 
+    /// How many bytes will have been sent after this response head.
+    #[inline]
+    pub(crate) fn sent_after(&self, head: &Head) -> u64 {
+        self.transport.sent() + head.as_bytes().len() as u64 - u64::from(self.has_sent_first_byte())
+    }
+
     #[inline]
     fn has_sent_first_byte(&self) -> bool {
         self.extras.first_byte_end().is_some_and(|end| end == self.transport.sent())

@@ -563,6 +563,7 @@ impl Connection {
             begin,
             reason,
             reason.status(),
+            &out.head,
         );
         if sent.is_ok() { ConnectionNext::Linger } else { ConnectionNext::Close }
     }
@@ -606,7 +607,7 @@ pub(super) async fn respond_and_close(
     let mut transfer = Transfer::of_whole(out.message(), &shared.buffers);
     let sent = client.send(&mut transfer, out.message(), DRAIN_IDLE_TIMEOUT).await;
     client_info.count_bytes(client.transport.received(), client.transport.sent());
-    access_log::log_rejection(client_info, &client, (0, 0), reason, out.head.status());
+    access_log::log_rejection(client_info, &client, (0, 0), reason, out.head.status(), &out.head);
     if sent.is_ok() {
         client.linger(&|| false).await;
     }

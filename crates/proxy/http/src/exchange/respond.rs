@@ -78,6 +78,7 @@ impl Exchange<'_> {
         let decoder = source.decoder(response.framing);
         let mut download = Transfer::new(message, decoder, response.mode, &self.shared.buffers);
         download.throttle = limit;
+        self.stats.body_offset = self.client.sent_after(message.head);
         self.client.skip_sent_byte(&mut download, message.head);
         if !response.body_filters.is_empty() && response.framing != Framing::None {
             download.set_filters(std::mem::take(&mut response.body_filters), message);

@@ -17,6 +17,7 @@ impl Exchange<'_> {
         response: &Response,
         source: &mut PoolSource<'_>,
     ) -> ConnectionNext {
+        self.stats.body_offset = self.client.sent_after(&response.head);
         let timeouts = self.timeouts();
         let lease = source.lease;
         let buffers = &self.shared.buffers;

@@ -1,7 +1,7 @@
 //! Counts and logs each request when it ends.
 
 use evenkeel_config::LogField;
-use evenkeel_http1::Version;
+use evenkeel_http1::{Head, Version};
 use evenkeel_state::ClientInfo;
 use evenkeel_types::Reason;
 
@@ -142,6 +142,7 @@ impl Exchange<'_> {
             }),
             bytes_in: client.bytes_consumed() - start_offsets.0,
             bytes_out: client.transport.sent() - start_offsets.1,
+            head_bytes: stats.body_offset.saturating_sub(start_offsets.1),
             detail: stats.detail(stats.reason.unwrap_or_else(|| self.admitted.reason())),
         });
     }
@@ -155,6 +156,7 @@ pub(crate) fn log_rejection(
     begin: (u64, u64),
     reason: Reason,
     status: u16,
+    response: &Head,
 ) {
     client_info.count_response(status);
     if !client_info.worker.log.is_on() && !client_info.worker.tail.is_watched() {
@@ -174,6 +176,7 @@ pub(crate) fn log_rejection(
         // A malformed request has not been consumed, but counts as received.
         bytes_in: client.bytes_consumed() + client.buffer.len() as u64 - begin.0,
         bytes_out: client.transport.sent() - begin.1,
+        head_bytes: response.as_bytes().len() as u64,
         ..LogLine::default()
     };
     line.write(client_info, reason);

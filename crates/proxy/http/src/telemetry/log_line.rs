@@ -43,6 +43,8 @@ pub(crate) struct LogLine<'a> {
     pub(crate) timings: Option<Timings>,
     pub(crate) bytes_in: u64,
     pub(crate) bytes_out: u64,
+    /// The part of `bytes_out` before the response's body.
+    pub(crate) head_bytes: u64,
     pub(crate) detail: Option<&'a str>,
 }
 
@@ -125,7 +127,7 @@ impl<'a> LogLine<'a> {
             line.number("status", u64::from(self.status));
             write_timings(&mut line, self.timings);
             line.number("bytes_in", self.bytes_in);
-            line.number("bytes_out", self.bytes_out);
+            line.response_bytes(self.bytes_out, self.head_bytes);
             line.maybe_bytes("detail", self.detail.map(str::as_bytes));
             line.text("end", reason.as_str());
             line.end();
@@ -160,6 +162,7 @@ impl<'a> LogLine<'a> {
         record.set_optional("trace_id", self.trace_id);
         record.set_optional("route", self.route);
         record.set("status", self.status);
+        record.set("head_bytes", self.head_bytes);
         if let Some(timings) = self.timings {
             record.set("attempts", timings.attempts);
             record.set("reused", timings.reused);
@@ -187,6 +190,7 @@ impl<'a> LogLine<'a> {
             pool: record.text("pool"),
             target: record.text("target").map(LoggedTarget::Text),
             status: record.get("status").unwrap_or_default(),
+            head_bytes: record.get("head_bytes").unwrap_or_default(),
             timings: Some(Timings {
                 attempts: record.get("attempts").unwrap_or_default(),
                 reused: record.get("reused").unwrap_or_default(),

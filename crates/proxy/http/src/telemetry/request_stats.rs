@@ -16,6 +16,8 @@ use crate::sources::origin::NotedOrigin;
 #[derive(Debug, Default)]
 pub(crate) struct RequestStats {
     pub(crate) status: u16,
+    /// Where the response's body begins, among the bytes sent to the client.
+    pub(crate) body_offset: u64,
     pub(crate) reason: Option<Reason>,
     /// What was wrong with the last target that failed, if more is known than the reason.
     pub(crate) detail: Option<Arc<ErrorDetail>>,
