@@ -262,6 +262,7 @@ export interface Certificate {
   kind: string;
   ends: string | null;
   days_left: number | null;
+  expiring: boolean;
   listeners: string[];
   pools: string[];
   fault: string | null;

@@ -170,7 +170,7 @@ function Certificates() {
       <h2 id="certificates">Certificates</h2>
       <ul class="certificates">
         {data.slice(0, MAX_CERTIFICATES).map((one) => {
-          const isLate = one.fault !== null || (one.automatic ? one.automatic.state === "overdue" : (one.days_left ?? 0) < 14);
+          const isLate = one.fault !== null || (one.automatic ? one.automatic.state === "overdue" : one.expiring);
           const absent = one.automatic ? "no certificate yet" : "not in use";
           return (
             <li key={one.file}>

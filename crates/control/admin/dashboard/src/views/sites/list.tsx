@@ -83,7 +83,7 @@ function certificate({ tls, certificate: one }: Site): Note {
   const detail = one.fault ?? one.automatic?.issuer ?? one.file;
   if (one.days_left === null) return one.fault ? { text: "Missing", detail, tone: "bad" } : { text: "Being ordered", detail, tone: "idle" };
   if (one.days_left < 0) return { text: "Expired", detail, tone: "bad" };
-  const isLate = one.fault !== null || (one.automatic ? one.automatic.state === "overdue" : one.days_left < 14);
+  const isLate = one.fault !== null || (one.automatic ? one.automatic.state === "overdue" : one.expiring);
   return { text: `${count(one.days_left, "day")} left`, detail, tone: isLate ? "warn" : "good" };
 }
 
