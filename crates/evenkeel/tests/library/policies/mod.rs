@@ -285,8 +285,9 @@ async fn an_invalid_protection_rejects_its_requests() {
 
         // Another route could send the source of a script.
         let runs_scripts = ["php", "fastcgi"].contains(&sample.key);
-        let protects =
-            matches!(sample.role, Role::Guard | Role::Limit | Role::Privacy) || runs_scripts;
+        let restricts = matches!(sample.role, Role::Guard | Role::Limit | Role::Privacy);
+        // A limit on speed keeps nobody out.
+        let protects = restricts && sample.key != "bandwidth" || runs_scripts;
         assert_eq!(
             world.get("/secret/file", "").status,
             if protects { 503 } else { 200 },
