@@ -34,11 +34,6 @@ const HARMLESS_ACTIONS: &[NoteRule] = &[
         "there is no such action",
     ),
     (
-        Status::Required,
-        "* set-bandwidth-limit, tcp-request * set-bandwidth-limit",
-        "there is no limit on bandwidth",
-    ),
-    (
         Status::Missing,
         "* capture, * unset-var*, * set-log-level, * set-nice, * set-tos, * set-mark, * sc-*, * track-sc*, \
          * set-priority-*, * set-timeout, tcp-request * track-sc*, tcp-request * set-var*, tcp-request * capture",

@@ -96,7 +96,6 @@ const PROXY_NOTES: &[NoteRule] = &[
         "monitor, option forwarded, option http_proxy, option transparent",
         "there is no such setting",
     ),
-    (Required, "filter bwlim-*", "there is no limit on bandwidth"),
     (Missing, "filter trace", "see `[log]`"),
     (Unneeded, "filter cache", "the cache needs no filter"),
     (
