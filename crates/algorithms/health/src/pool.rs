@@ -281,7 +281,7 @@ impl<K: Copy + Ord> PoolHealth<K> {
     }
 
     /// No target works, so the cause is probably shared, and a few targets must not bear all the load.
-    /// Those whose ejections end first return, as failing targets.
+    /// The targets whose ejections end first return, as failing targets.
     fn release_beyond_cap(&mut self, now: Duration) -> Vec<Transition<K>> {
         let surplus = self.ejected_beyond_cap();
         if surplus == 0 {

@@ -62,7 +62,7 @@ impl TargetHealth {
         }
     }
 
-    /// Whether it is available, and its latest responses are not all errors.
+    /// Whether the target is available, and its latest responses are not all errors.
     pub(crate) fn is_working(&self, policy: &HealthPolicy) -> bool {
         matches!(self.state(policy), HealthState::Unknown | HealthState::Up)
             && !self.ejector.has_only_errors()

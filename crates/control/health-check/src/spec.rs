@@ -65,7 +65,7 @@ pub(crate) struct ReportFlags {
     pub(crate) has_connected: AtomicBool,
     /// The target of a UDP pool has accepted a TCP connection, so it must go on doing so.
     pub(crate) has_accepted_tcp: AtomicBool,
-    /// Its machine has refused one, so it is off if it no longer does.
+    /// The target's machine has refused a TCP connection, so silence means that the machine is off.
     pub(crate) has_refused_tcp: AtomicBool,
 }
 

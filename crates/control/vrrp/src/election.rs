@@ -102,7 +102,7 @@ pub(crate) struct Election {
     handover: Option<Handover>,
     preemption: Preemption,
     challenge: Option<Challenge>,
-    /// It has released the addresses because it was deaf, and has heard no successor since.
+    /// The node has released the addresses because it was deaf, and has heard no successor since.
     may_resume: bool,
     /// When an active node with a fault offers the addresses to peers that never preempt.
     offer_at: Option<Duration>,

@@ -19,7 +19,7 @@ use super::files::StorageError;
 const DEPTH: u32 = 2;
 /// The folders in the state folder.
 const STATE_FOLDERS: [&str; 3] = ["certificates", "deployments", "history"];
-/// Its files are the last copies of lists and discovered targets, and have one of these in their names.
+/// The last copies of lists and discovered targets have one of these in their file names.
 const COPY_MARKS: [&str; 3] = [".hosts.", ".list.", ".targets."];
 
 /// Makes `user` the owner of all that is stored in the state folder, and lets it reach the folder. With

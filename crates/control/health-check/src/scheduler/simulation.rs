@@ -24,9 +24,9 @@ enum Behaviour {
     SmallBacklog(Duration),
     /// To any number at once, after this long.
     Parallel(Duration),
-    /// It accepts no connection.
+    /// The target accepts no connection.
     Silent,
-    /// It accepts connections, and never responds.
+    /// The target accepts connections, and never responds.
     Hanging,
     Refusing,
 }

@@ -108,7 +108,7 @@ impl Incident {
         self.problem.kind == kind.as_str()
     }
 
-    /// Whether it is an outage that reports the failures of this run.
+    /// Whether this incident is an outage that reports the failures of this run.
     fn reports(&self, run: &Run) -> bool {
         let end_ms = run.success_ms.unwrap_or(run.last_ms);
         self.is_outage

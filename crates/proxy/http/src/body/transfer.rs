@@ -53,7 +53,7 @@ pub(crate) struct Transfer {
     writer: MessageWriter,
     /// Boxed, because it is large and rarely needed.
     splice: Option<Box<RelayDirection>>,
-    /// Set if it has a bandwidth limit. It is then never spliced.
+    /// Set if the transfer has a bandwidth limit, and is therefore never spliced.
     pub(crate) throttle: Option<Box<Throttle>>,
     mode: FramingMode,
     quick_acks_left: u8,
@@ -150,7 +150,7 @@ impl Transfer {
         self.writer.moved + self.splice.as_ref().map_or(0, |direct| direct.moved())
     }
 
-    /// How long it has waited for bandwidth limits.
+    /// How long the transfer has waited for bandwidth limits.
     pub(crate) fn throttled(&self) -> Duration {
         self.throttle.as_ref().map_or(Duration::ZERO, |throttle| throttle.waited())
     }

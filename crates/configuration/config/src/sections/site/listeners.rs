@@ -22,9 +22,9 @@ pub(super) struct KnownListener {
     pub(super) has_redirect: bool,
     /// It was added for a site.
     pub(super) is_added: bool,
-    /// It has `http.trust_forwarded`.
+    /// The listener has `http.trust_forwarded`.
     pub(super) trusts_proxies: bool,
-    /// It has keys that may keep clients from its sites.
+    /// The listener has keys that may keep clients from its sites.
     pub(super) may_restrict: bool,
 }
 
