@@ -1,1 +1,1 @@
-../../../crates/evenkeel/src/bin/evenkeel/progress.rs
+../../../crates/cli/src/progress.rs

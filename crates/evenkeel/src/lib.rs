@@ -18,7 +18,8 @@
 //!
 //! The balancer has threads of its own, so it does not depend on the runtime that waits for it.
 //! Everything that a configuration file can say is available, too: see [`ConfigBuilder::toml`] and
-//! [`Config::from_file`].
+//! [`Config::from_file`]. To build the whole `evenkeel` program with extensions of your own, call
+//! `evenkeel::main` instead.
 //!
 //! Owns: a small, stable API for embedding applications.
 //!
@@ -34,6 +35,22 @@ pub use algorithm::LoadBalancingAlgorithm;
 pub use config::{Config, ConfigBuilder};
 pub use error::{Error, ErrorKind};
 pub use server::Server;
+
+/// Runs the whole `evenkeel` program with your extensions: every command, the dashboard, signals,
+/// reloads and upgrades. The `evenkeel` binary is this call without extensions.
+///
+/// It reads the arguments of the process, and takes over its signals, standard streams and `tracing`
+/// subscriber. Call it once, from a `main` that is not `async`, and return its result.
+///
+/// ```no_run
+/// fn main() -> std::process::ExitCode {
+///     evenkeel::main(evenkeel::extend::Extensions::new())
+/// }
+/// ```
+#[cfg(feature = "cli")]
+pub fn main(extensions: extend::Extensions) -> std::process::ExitCode {
+    evenkeel_cli::main(extensions)
+}
 
 /// Algorithms, health checks, discovery sources and filters of your own.
 ///

@@ -56,6 +56,7 @@ pub use config::contributions::{ContributionSource, KubernetesClient};
 pub use config::loader::{
     FileSource, LoadError, load_file, load_file_with, load_stdin, load_text, read_config_text,
 };
+pub use config::program_extensions::{ExtensionsAlreadySet, set_program_extensions};
 pub use config::reload_error::ReloadError;
 pub use config::save::fleet_init::{FleetInit, FleetInitError};
 pub use doctor::{

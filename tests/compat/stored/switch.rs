@@ -8,9 +8,8 @@ use evenkeel_testkit::TempDir;
 use crate::release::Release;
 use crate::{command, stdout};
 
-const COMMON_SCRIPT: &str = include_str!(
-    "../../../crates/evenkeel/src/bin/evenkeel/commands/config/import/switch/common.sh"
-);
+const COMMON_SCRIPT: &str =
+    include_str!("../../../crates/cli/src/commands/config/import/switch/common.sh");
 
 #[test]
 fn a_new_import_keeps_the_ports_of_a_released_copy() {

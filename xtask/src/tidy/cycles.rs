@@ -112,10 +112,7 @@ fn is_group(file: &File) -> bool {
 
 /// The package and module of a file; `None` outside of `src`.
 fn source(file: &File) -> Option<(&str, Vec<&str>)> {
-    const BINARY: &str = "crates/evenkeel/src/bin/evenkeel";
-    let in_binary = file.path.strip_prefix(BINARY).and_then(|path| path.strip_prefix('/'));
-    let in_binary = in_binary.map(|path| (BINARY, path));
-    let (package, path) = in_binary.or_else(|| file.path.split_once("/src/"))?;
+    let (package, path) = file.path.split_once("/src/")?;
     let path = path.strip_suffix(".rs")?.trim_end_matches("/mod");
     let is_root = ["lib", "main"].contains(&path);
     Some((package, if is_root { Vec::new() } else { path.split('/').collect() }))

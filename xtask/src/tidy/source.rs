@@ -12,8 +12,17 @@ use super::TaskResult;
 const IGNORED_FOLDERS: &[&str] = &["target", "node_modules", "corpus", "artifacts"];
 
 /// The crates that are directly in `crates/`; all others are in a folder for their subject.
-const UNGROUPED_CRATES: &[&str] =
-    &["evenkeel", "humanize", "kubernetes", "sdk", "server", "small-agent", "types", "worker"];
+const UNGROUPED_CRATES: &[&str] = &[
+    "cli",
+    "evenkeel",
+    "humanize",
+    "kubernetes",
+    "sdk",
+    "server",
+    "small-agent",
+    "types",
+    "worker",
+];
 
 /// One text file.
 #[derive(Debug)]

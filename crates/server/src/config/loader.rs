@@ -29,6 +29,7 @@ use evenkeel_types::decode_text;
 use self::edited::EditedFile;
 use self::read::{ReadError, read_at_most, read_bytes, read_main};
 pub(crate) use self::read::{read_regular, require_regular};
+use super::program_extensions::program_extensions;
 use super::revisions::{Revision, ScriptFiles, script_files};
 use super::served_files::{find_htaccess_files, find_php_script, hide_if_secret};
 use crate::process::state_dir::fleet_copy;
@@ -63,7 +64,7 @@ pub(crate) struct LoadedFile {
 /// # Errors
 /// If the file cannot be read, or all its problems.
 pub fn load_file(path: &Path) -> Result<(Config, Hints), LoadError> {
-    load_file_with(path, Extensions::new())
+    load_file_with(path, program_extensions())
 }
 
 /// [`load_file`] for a file that may use these extensions.
@@ -354,7 +355,7 @@ impl FileSource {
             is_lossy: false,
             inherited: None,
             start: None,
-            extensions: Extensions::new(),
+            extensions: program_extensions(),
             variables: BTreeMap::new(),
             scripts: ScriptFiles::new(),
             edited: None,

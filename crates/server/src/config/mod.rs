@@ -12,6 +12,7 @@ pub(crate) mod loader;
 pub(crate) mod mounts;
 pub(crate) mod paths;
 pub(crate) mod plan;
+pub(crate) mod program_extensions;
 pub(crate) mod relative_paths;
 pub(crate) mod reload_error;
 pub(crate) mod revisions;

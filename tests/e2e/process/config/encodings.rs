@@ -151,7 +151,7 @@ const OTHER_READERS: [&str; 17] = [
     "control/access-sources/src/address_lists/stored.rs",
     "control/access-sources/src/address_lists/stored_hosts.rs",
     "core/disk/src/store/folder.rs",
-    "evenkeel/src/bin/evenkeel/commands/config/import/kept.rs",
+    "cli/src/commands/config/import/kept.rs",
     // Reads the recorded files of releases, in tests.
     "control/fleet/src/released.rs",
     "control/vrrp/src/addresses/virtual_mac.rs",
@@ -161,7 +161,7 @@ const OTHER_READERS: [&str; 17] = [
     "core/disk/src/watched.rs",
     "core/net/src/process/socket_owner.rs",
     "core/net/src/sys/linux/usage.rs",
-    "evenkeel/src/bin/evenkeel/commands/config/import/original.rs",
+    "cli/src/commands/config/import/original.rs",
     "control/discovery/src/sources/docker/daemon.rs",
     "proxy/dsr/src/pins.rs",
     "proxy/http/src/files/lookup.rs",

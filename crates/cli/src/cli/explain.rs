@@ -53,7 +53,7 @@ fn sample_response(text: &str) -> Result<(u16, Vec<u8>), &'static str> {
 }
 
 fn sample_header(text: &str) -> Result<(String, String), &'static str> {
-    let is_name = |name: &str| name.parse::<evenkeel::extend::HeaderName>().is_ok();
+    let is_name = |name: &str| name.parse::<evenkeel_http_filters::filter::HeaderName>().is_ok();
     match text.split_once(':') {
         Some((name, value)) if is_name(name) && !value.contains(char::is_control) => {
             Ok((name.to_ascii_lowercase(), value.trim().to_owned()))

@@ -1,4 +1,4 @@
-//! The binary: a balancer for TCP, UDP and HTTP, and the commands to operate it.
+//! The whole program: a balancer for TCP, UDP and HTTP, and the commands to operate it.
 //!
 //! Owns: the command line (`cli`), one file per subcommand (`commands`), output and exit codes
 //! (`output`, `exit`), and the client of the admin API (`client`) with its address and token
@@ -27,16 +27,17 @@ mod table;
 use std::process::ExitCode;
 
 use cli::{Cli, CliCommand};
-use evenkeel_config::Protocol;
+use evenkeel_config::{Extensions, Protocol};
 use exit::Exit;
 use output::CliError;
 
-/// Compared with the system's allocator in measurements, it needs fewer cycles per connection, and
-/// returns memory after a peak.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+/// Runs the command in the arguments of this process. Every configuration that it reads may use
+/// `extensions`.
+pub fn main(extensions: Extensions) -> ExitCode {
+    if let Err(error) = evenkeel_server::set_program_extensions(extensions) {
+        return output::report(Err(CliError::failed(error.to_string()))).into();
+    }
 
-fn main() -> ExitCode {
     match cli::parse() {
         Ok(Cli { global, subcommand: CliCommand::Status(args) }) if args.nagios => {
             commands::status::nagios::run(&global, &args)

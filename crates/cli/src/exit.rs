@@ -83,7 +83,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_every_code_with_its_meaning() {
-        let page = include_str!("../../../../../docs/reference/exit-codes.md");
+        let page = include_str!("../../../docs/reference/exit-codes.md");
         for exit in Exit::ALL {
             let row = format!("| {} | {} |", exit.code(), exit.meaning());
             assert!(page.contains(&row), "docs/reference/exit-codes.md lacks the row {row}");
