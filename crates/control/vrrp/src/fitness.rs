@@ -88,8 +88,8 @@ fn resolve<'s>(name: &str, snapshot: &'s Snapshot) -> Option<Vec<&'s Arc<Pool>>>
 
 /// Why a pool has too few available targets, if it has.
 pub(crate) fn shortage(pool: &Pool, min_percent: u8) -> Option<String> {
-    // Clients need the address to get the maintenance page.
-    if pool.admin_state.maintenance {
+    // Clients need the address to get the maintenance page, or to be held.
+    if pool.admin_state.maintenance || pool.holds_clients() {
         return None;
     }
     let available = pool.available();

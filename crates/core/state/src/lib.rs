@@ -108,6 +108,7 @@ pub use pools::deployed::{
     DeployedPools, DeployedTargets, continued_deployments, follow_renames,
     substitute as substitute_deployed,
 };
+pub use pools::expectation::{Expectation, WaitCause};
 pub use pools::identity::PoolIdentity;
 pub use pools::idle_connections::{IdlePermit, PassedConnection, WaitingProbe};
 pub use pools::pool::{Observation, Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};

@@ -58,7 +58,7 @@ impl Snapshot {
             if own.pause_s > 0 {
                 records.push(format!("pool\n{}\npaused\n{}", pool.name(), own.pause_s));
             }
-            if pool.targets.is_empty() && !pool.awaits_agents && own.is_enabled() {
+            if pool.targets.is_empty() && !pool.awaits_agents() && own.is_enabled() {
                 continue;
             }
             if let Some(DiscoverySource::Agents(Some(endpoint))) =

@@ -132,7 +132,7 @@ impl SocketHandler {
     pub(crate) fn handle_datagram(&mut self, batch: &mut Batch, slot: usize, now: Duration) {
         if let Some(awaited) = &mut self.awaited {
             let pool = self.view.as_ref().and_then(|view| view.default_pool());
-            if awaited.hold(batch, slot, pool.is_some_and(|pool| pool.awaits_agents)) {
+            if awaited.hold(batch, slot, pool.is_some_and(|pool| pool.awaits_agents())) {
                 return;
             }
         }

@@ -209,7 +209,7 @@ fn check_request(
         .map_err(|error| bad(&format!("the name of the endpoint is invalid: {error}")))?;
     let snapshot = local_agents.registry().snapshot();
     let pool = pool_of(&snapshot, &endpoint)?
-        .filter(|pool| pool.awaits_agents || !pool.targets.is_empty());
+        .filter(|pool| pool.awaits_agents() || !pool.targets.is_empty());
     if !is_agent && pool.is_none() {
         return Err(Rejection::new(Reason::NoTarget, "no available upstreams").with_status(502));
     }

@@ -232,7 +232,7 @@ impl Problems {
         };
         let has_target =
             convert::available(pool) > 0 || (serves && unhealthy.iter().any(is_erratic));
-        if is_used && expects_targets && !pool.awaits_agents && !has_target {
+        if is_used && expects_targets && pool.expectation().is_none() && !has_target {
             let has_standby = members()
                 .any(|one| one.status().is_standby() && convert::is_last_resort(pool, one));
             let (severity, rest) = match &pool.config.emergency {

@@ -204,8 +204,8 @@ fn implied_pools<'s>(
 }
 
 fn serving_targets(pool: &Pool, is_wanted: fn(&Target) -> bool) -> Vec<Arc<Target>> {
-    // Clients need the address to get the maintenance page.
-    if pool.admin_state.maintenance {
+    // Clients need the address to get the maintenance page, or to be held.
+    if pool.admin_state.maintenance || pool.holds_clients() {
         return Vec::new();
     }
 

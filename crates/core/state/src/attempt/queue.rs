@@ -34,6 +34,8 @@ pub struct QueueEntry {
     pool: PoolRef,
     /// The one target that the client waits for, with `affinity.wait`.
     own_target: Option<Arc<TargetLive>>,
+    /// The client goes on waiting if there is no target, because the pool expects one.
+    pub(super) expects_target: bool,
 }
 
 impl Drop for QueueEntry {
@@ -46,10 +48,10 @@ impl Drop for QueueEntry {
 }
 
 impl PoolRef {
-    /// A place in the queue for a request that waits for a container instead of a permit.
+    /// A place in the queue, even if that is full.
     pub(super) fn hold(&self) -> QueueEntry {
         self.live.waiting.fetch_add(1, SeqCst);
-        QueueEntry { pool: self.clone(), own_target: None }
+        QueueEntry { pool: self.clone(), own_target: None, expects_target: false }
     }
 
     /// A lease or a place in the queue.
@@ -78,7 +80,8 @@ impl PoolRef {
             }
         }
         let before = self.live.waiting.fetch_add(1, SeqCst);
-        let entry = QueueEntry { pool: self.clone(), own_target: self.join_own_target(context) };
+        let own_target = self.join_own_target(context);
+        let entry = QueueEntry { pool: self.clone(), own_target, expects_target: false };
         if before >= self.config.limits.pending
             && !self.needs_grants()
             && !entry.has_own_share()
@@ -266,8 +269,10 @@ impl QueueEntry {
                 Ok(choice) => {
                     return Ok(Some(Lease::begin(self.pool.clone(), choice, context.worker)));
                 }
-                Err(SelectError::NoTarget) => return Err(self.pool.no_target_reason()),
-                Err(SelectError::Saturated) => {
+                Err(SelectError::NoTarget) if !self.expects_target => {
+                    return Err(self.pool.no_target_reason());
+                }
+                Err(SelectError::NoTarget | SelectError::Saturated) => {
                     let wakeup = live.wakeups.load(SeqCst);
                     if wakeup != passed_on {
                         passed_on = wakeup;

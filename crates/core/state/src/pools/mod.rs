@@ -9,6 +9,7 @@ pub(crate) mod answer_age;
 pub(crate) mod content_version;
 pub(crate) mod deployed;
 pub(crate) mod down_signal;
+pub(crate) mod expectation;
 pub(crate) mod fair_queue;
 pub(crate) mod hashes;
 pub(crate) mod identity;

@@ -21,6 +21,7 @@ use crate::pools::affinity_table::AffinityTables;
 use crate::pools::agent_kinds::AgentSlots;
 use crate::pools::answer_age::AnswerAge;
 use crate::pools::content_version::ContentVersion;
+use crate::pools::expectation::Expectation;
 use crate::pools::fair_queue::FairQueue;
 use crate::pools::kind_latencies::KindLatencies;
 use crate::pools::restart::RestartWindow;
@@ -148,9 +149,8 @@ pub struct Pool {
     pub(crate) canary: Option<Box<Canary>>,
     /// Increases each time the pool is built.
     pub(crate) version: u64,
-    /// Requests that find no target should wait: the last agent has just disconnected and should be
-    /// back soon, or all targets still await their first probe.
-    pub awaits_agents: bool,
+    /// The part of [`Pool::expectation`] that lasts as long as this version.
+    pub(crate) expected: Option<Expectation>,
     pub(crate) agent_slots: AgentSlots,
     /// See [`Target::tier`].
     pub(crate) tiers: [Table; TIERS],
@@ -225,10 +225,6 @@ impl TargetSlot {
 fn take_one(left: &AtomicU32) -> bool {
     left.try_update(AcqRel, Acquire, |left| left.checked_sub(1)).is_ok()
 }
-
-/// How long requests for an endpoint wait after its last agent has gone. An agent that lost its
-/// connection is back within this time.
-pub(crate) const AGENT_RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Tiers, in the order in which they are tried: available targets; new targets that have yet to
 /// pass a probe; the emergency target; ejected targets (only suspected to be bad); those

@@ -566,7 +566,7 @@ impl Pool {
         {
             return Ok(slot);
         }
-        Err(if self.awaits_agents { SelectError::Saturated } else { SelectError::NoTarget })
+        Err(if self.awaits_agents() { SelectError::Saturated } else { SelectError::NoTarget })
     }
 
     /// A staged target, if the client falls into the canary's share. Retries go to the old targets.
@@ -672,8 +672,7 @@ impl Pool {
                 self.live.shared.has_room(limited.load(Relaxed), max)
             }
         };
-        !self.is_limited
-            || (!self.admin_state.holds_requests() && self.limit().is_none_or(is_below))
+        !self.is_limited || (!self.holds_clients() && self.limit().is_none_or(is_below))
     }
 
     pub(crate) fn release_pool_permit(&self) {

@@ -187,7 +187,7 @@ fn serving_tier(pool: &Pool) -> usize {
         !pool.tiers[*tier].is_empty()
             && (*tier > 0 || pool.config.breaker.is_none() || takes_requests())
     };
-    (0..TIERS).find(serves).unwrap_or(TIERS + usize::from(!pool.awaits_agents))
+    (0..TIERS).find(serves).unwrap_or(TIERS + usize::from(!pool.awaits_agents()))
 }
 
 #[cfg(test)]

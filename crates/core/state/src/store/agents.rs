@@ -10,7 +10,7 @@ use evenkeel_config::{Discovery, DiscoverySource, Pool, Target};
 use evenkeel_types::{AgentId, PoolName, TargetAddr};
 
 use super::{PoolState, RoutingState};
-use crate::pools::pool::AGENT_RECONNECT_TIMEOUT;
+use crate::pools::expectation::AGENT_RECONNECT_TIMEOUT;
 
 /// How long an endpoint's own pool is kept without agents. If one returns in time, the counters
 /// continue.
@@ -305,7 +305,7 @@ mod tests {
         set(&mut state, "all", false);
         assert_eq!(available(state.last(), "all:shop"), Some(1));
         set(&mut state, "all:shop", true);
-        assert!(!register(&mut state, "shop", &[], SECOND).pools["all:shop"].awaits_agents);
+        assert!(!register(&mut state, "shop", &[], SECOND).pools["all:shop"].awaits_agents());
         pass(&mut state, 2 * EMPTY_POOL_TTL);
         assert_eq!(state.last().pools["all:shop"].no_target_reason(), Reason::Maintenance);
     }
@@ -377,7 +377,7 @@ mod tests {
         register(&mut state, "shop", &[], SECOND);
         pass(&mut state, 2 * SECOND);
         let awaits = |state: &RoutingState| {
-            state.last().pools.get("all:shop").map(|pool| pool.awaits_agents)
+            state.last().pools.get("all:shop").map(|pool| pool.awaits_agents())
         };
         assert_eq!(awaits(&state), Some(true));
         assert_eq!(pass(&mut state, 3 * SECOND), Some(SECOND + AGENT_RECONNECT_TIMEOUT));

@@ -20,6 +20,7 @@ use evenkeel_types::{AgentId, Destination, DialAddr, IdMap, PoolName, Reason, Ta
 use super::agents::{Vacancy, headroom_of, uses_headroom};
 use super::{CompiledListener, PoolState, RoutingState, TargetState};
 use crate::pools::agent_kinds::AgentSlots;
+use crate::pools::expectation::PoolSupply;
 use crate::pools::pool::{Canary, FailOpen, Pool, PoolAdminState, TIERS, TargetSlot};
 use crate::pools::target::{StaleAddresses, Target, TargetOrigin, TargetStatus};
 use crate::select::dns_selection::DnsPools;
@@ -247,10 +248,14 @@ fn build_pool(
     let fail_open = FailOpen::of(&state.config, &targets);
     let tenths: Vec<u8> = targets.iter().map(|target| state.slow_start.tenths(target.id)).collect();
     let tiers = build_tiers(&state.config, fail_open, &targets, &weights, &tenths);
-    let is_about_to_serve = tiers.iter().all(Table::is_empty)
-        && targets
-            .iter()
-            .any(|target| target.awaits_probe() && target.status() == TargetStatus::Unknown);
+    let supply = PoolSupply {
+        config: &state.config,
+        admin_state,
+        targets: &targets,
+        has_choice: !tiers.iter().all(Table::is_empty),
+        has_lost_agents: matches!(state.vacancy, Vacancy::Awaiting(_)),
+    };
+    let expected = supply.expectation();
     let by = state.config.affinity.as_ref().map(|affinity| &affinity.by);
     let header_hash_table = matches!(
         by,
@@ -292,14 +297,13 @@ fn build_pool(
         header_hash_table,
         canary,
         version,
-        awaits_agents: admin_state.is_enabled()
-            && (is_about_to_serve || matches!(state.vacancy, Vacancy::Awaiting(_))),
+        expected,
         tiers,
         fail_open,
         several_primaries,
         closes_on_down: (state.config.health.as_ref()).is_some_and(HealthCheck::closes_connections),
         streak_limit: streak_limit(&state.config),
-        is_limited: state.config.has_limit() || admin_state.holds_requests(),
+        is_limited: state.config.has_limit() || expected.is_some_and(|it| it.cause.is_planned()),
         tracks_latency: state.config.chooses_by_latency()
             || state.config.breaker.is_some()
             || state.config.uses_latency(),

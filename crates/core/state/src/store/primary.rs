@@ -248,7 +248,7 @@ mod tests {
     fn at_a_start_clients_wait_for_the_first_listed_primary() {
         let registry = registry("");
         assert!(probe(&registry, &[(1, OK)]).is_empty());
-        assert!(registry.snapshot().pools["db"].awaits_agents);
+        assert!(registry.snapshot().pools["db"].awaits_agents());
         assert_eq!(probe(&registry, &[(0, OK)]), [0]);
         assert_eq!(warnings(&registry), [Reason::SeveralPrimaries]);
     }

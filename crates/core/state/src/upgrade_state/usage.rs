@@ -208,8 +208,8 @@ fn export_pool(pool: &Pool, records: &mut Vec<String>) {
             ));
         }
     };
-    // No permit helps a request that waits for an agent.
-    let is_blocked = pool.awaits_agents || pool.admin_state.holds_requests();
+    // No permit helps a request that waits for an expected target.
+    let is_blocked = pool.expected.is_some();
     let waiting = if is_blocked { 0 } else { pool.live.waiting() };
     let mut total = 0;
     for target in &pool.targets {
