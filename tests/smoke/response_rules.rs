@@ -153,7 +153,7 @@ const RULES: &[Rule] = &[
 const OTHER_KEYS: &str = "accel_redirect allow ban_on bandwidth basic_auth buffer cache deny endpoint external fastcgi \
     files filters firewall headers internal issuer jwt login maintenance max_body_bytes max_requests mirror name \
     next_route order php pool rank rate_limit redirect respond rewrite serve_guarded site skip_guards snippets \
-    split split_by timeouts when";
+    split split_by subset timeouts when";
 
 #[test]
 fn every_rule_treats_every_origin_as_its_cell_says() {

@@ -19,6 +19,7 @@ mod manual_tests;
 mod pool;
 mod status;
 mod tail;
+mod target;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -33,7 +34,7 @@ use clap::{
     Arg, ArgGroup, Args, ColorChoice, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum,
 };
 use evenkeel_balance::Algorithm;
-use evenkeel_types::{ListenerName, PoolName, RouteName, RouterName, TargetAddr, TargetName};
+use evenkeel_types::{ListenerName, PoolName, RouteName, RouterName, TargetAddr};
 
 use crate::api_access::{AdminToken, ApiUrl};
 use crate::output::CliError;
@@ -55,6 +56,7 @@ pub(crate) use log::LogArgs;
 pub(crate) use pool::{MaintenanceCommand, PoolCommand};
 pub(crate) use status::{Status, StatusView};
 pub(crate) use tail::TailArgs;
+pub(crate) use target::TargetIdentityArgs;
 pub(crate) use values::{
     AdminBind, ConnectionLimit, HealthArg, TargetRef, TlsFiles, selects_target, target_states,
     target_words,
@@ -558,9 +560,8 @@ pub(crate) enum Target {
     Add {
         #[command(flatten)]
         place: TargetArgs,
-        /// A name to show beside the address
-        #[arg(long, value_name = "NAME", value_parser = TargetName::new)]
-        name: Option<TargetName>,
+        #[command(flatten)]
+        identity: TargetIdentityArgs,
         #[command(flatten)]
         share: TargetSettingsArgs,
         #[command(flatten)]

@@ -95,7 +95,9 @@ fn marked_label(target: &Target) -> String {
         Target { standby: true, .. } => " (standby)",
         _ => "",
     };
-    format!("{}{mark}", target.label())
+    let labels: String =
+        target.labels.iter().map(|(name, value)| format!(" {name}={value}")).collect();
+    format!("{}{mark}{labels}", target.label())
 }
 
 /// Why it is not up, or since when its addresses are stale.

@@ -60,14 +60,14 @@ pub mod extend {
     pub use evenkeel_balance::{Loads, PickContext, Picker, TargetIndex};
     pub use evenkeel_config::{
         BoxError, CustomAlgorithm as Algorithm, CustomCheck as Check, CustomDiscovery as Discovery,
-        DiscoveredTarget, EligibleTarget, Extensions,
+        DiscoveredTarget, EligibleTarget, Extensions, LabeledTarget,
     };
     pub use evenkeel_http_filters::FieldNameError;
     pub use evenkeel_http_filters::filter::{
         AsyncFilter, AsyncRequest, Body, BodyTooLarge, Decision, EditError, Filter, HeaderName,
         Headers, LocalResponse, Request, Response, Tls,
     };
-    pub use evenkeel_types::TargetAddr;
+    pub use evenkeel_types::{LabelError, Labels, TargetAddr};
 }
 
 /// What most programs need.

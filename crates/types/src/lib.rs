@@ -19,6 +19,7 @@ mod destination;
 mod duration;
 mod handover;
 mod id_map;
+mod labels;
 pub mod line;
 mod name;
 mod nat;
@@ -44,6 +45,7 @@ pub use destination::{Destination, DialAddr, OriginalClient, ProxyVersion};
 pub use duration::{DURATION_UNITS, DurationError, parse_duration, parse_duration_argument};
 pub use handover::HandoverRecord;
 pub use id_map::{IdHasher, IdMap};
+pub use labels::{LabelError, Labels, Subset};
 pub use name::{
     AgentId, FirewallName, IssuerName, ListName, ListenerName, LoginName, MAX_ENDPOINT_BYTES,
     MAX_NAME_BYTES, NameError, NodeId, NodeName, PoolName, RouteName, RouterName, ScriptName,

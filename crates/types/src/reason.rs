@@ -198,6 +198,7 @@ reasons! {
     LoginInvalid "login-invalid" [502] "The login provider has sent an invalid token or response.";
     LoginTooLarge "login-too-large" [500] "The claims that the routes use do not fit into a cookie.";
     NoTarget "no-target" [503] "The pool has no available target.";
+    NoMatchingTarget "no-matching-target" [503] "No target of the pool has the labels or the name that the request needs.";
     BreakerOpen "breaker-open" [503] "The circuit breakers of all available targets are open.";
     Maintenance "maintenance" [503] "The site or its pool is closed for maintenance.";
     Paused "paused" [503] "The pool was paused for longer than a request may wait.";

@@ -14,3 +14,4 @@ mod drain;
 mod drain_completion;
 mod maintenance;
 mod preference;
+mod subsets;

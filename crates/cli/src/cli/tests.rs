@@ -220,7 +220,12 @@ fn status_parses_views_and_states() {
 
 #[test]
 fn every_change_of_a_target_is_understood() {
-    let CliCommand::Target(Target::Add { place, name: None, share, save }) =
+    let CliCommand::Target(Target::Add {
+        place,
+        identity: TargetIdentityArgs { name: None, .. },
+        share,
+        save,
+    }) =
         subcommand("target add app [::1]:80 --weight 3 --priority 1 --max-connections none --save")
     else {
         panic!()

@@ -9,9 +9,10 @@ use evenkeel_admin_api::{
     drain_path, pool_path, target_path, targets_path,
 };
 use evenkeel_telemetry::humanize::plural;
-use evenkeel_types::TargetName;
 
-use crate::cli::{DrainAction, GlobalArgs, SaveArgs, Target, TargetArgs, TargetSettingsArgs};
+use crate::cli::{
+    DrainAction, GlobalArgs, SaveArgs, Target, TargetArgs, TargetIdentityArgs, TargetSettingsArgs,
+};
 use crate::client::{ApiClient, ChangeRequest};
 use crate::commands::drain::{Drain, DrainReporter, POLL_INTERVAL, WaitOptions, drain_report};
 use crate::exit::Exit;
@@ -87,7 +88,7 @@ fn taken_out(change: &Target) -> Option<&TargetArgs> {
 /// Makes the change, and describes it.
 fn execute(client: &mut ApiClient, target: &Target) -> Result<String, CliError> {
     match target {
-        Target::Add { place, name, share, save } => add(client, place, name.as_ref(), share, *save),
+        Target::Add { place, identity, share, save } => add(client, place, identity, share, *save),
         Target::Remove { place, save } => remove(client, place, *save),
         Target::Set { place, share, save } => set(client, place, share, *save),
         Target::Drain { place, .. } => drain(client, place),
@@ -175,13 +176,14 @@ fn await_probe(
 fn add(
     client: &mut ApiClient,
     place: &TargetArgs,
-    name: Option<&TargetName>,
+    identity: &TargetIdentityArgs,
     share: &TargetSettingsArgs,
     save: SaveArgs,
 ) -> Result<String, CliError> {
     let new = NewTarget {
         address: place.address.to_string(),
-        name: name.map(ToString::to_string),
+        name: identity.name.as_ref().map(ToString::to_string),
+        labels: identity.labels.iter().cloned().collect(),
         weight: share.weight,
         priority: share.priority,
         max_connections: share.max_connections.and_then(|limit| limit.0),

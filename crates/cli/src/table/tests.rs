@@ -34,6 +34,7 @@ fn target(address: &str, state: TargetState) -> Target {
         reason: None,
         weight: 1,
         name: None,
+        labels: [].into(),
         priority: 0,
         max_connections: None,
         emergency: false,

@@ -620,6 +620,9 @@ impl Changes {
                 [old, new].map(|of| of.name.as_ref().map_or("none", |name| name.as_str()));
             self.push(format!("target {address} name {old} → {new}"));
         }
+        if old.labels != new.labels {
+            self.push(format!("target {address} labels ({}) → ({})", old.labels, new.labels));
+        }
         if old.weight != new.weight {
             self.push(format!(
                 "target {address} weight {} → {}",
@@ -654,6 +657,9 @@ fn find<'b>(compare_tables: &'b [TableEntries], like: &TableEntries) -> Option<&
 
 fn extras(target: &Target) -> String {
     let mut text = target.name.as_ref().map_or_else(String::new, |name| format!(" ({name})"));
+    if !target.labels.is_empty() {
+        text.push_str(&format!(" ({})", target.labels));
+    }
     if target.weight != evenkeel_types::Weight::ONE {
         text.push_str(&format!(" (weight {})", target.weight.as_u16()));
     }

@@ -4,7 +4,7 @@ pub mod listing;
 
 use std::collections::{HashMap, HashSet};
 
-use evenkeel_types::{MAX_NAME_BYTES, TargetName, TextError, decode_text};
+use evenkeel_types::{Labels, MAX_NAME_BYTES, TargetName, TextError, decode_text};
 use serde_json::{Map, Value as Json, json};
 
 use crate::Target;
@@ -103,7 +103,7 @@ impl TargetList {
                 None => format!("{place}this is not TOML: {}", error.message()),
             })
         })?;
-        read(table, locate, |_, item| {
+        read(table, &[], locate, |_, item| {
             let address = item.value.as_table().and_then(|entry| entry.get(TARGET.address.name()));
             let span = address.map_or(&item.position.span, |address| &address.span);
             text.get(span.clone()).unwrap_or_default().to_owned()
@@ -113,8 +113,8 @@ impl TargetList {
 
     /// Reads the same in JSON: `{"targets": ["10.0.0.1:80", {"address": "10.0.0.2:80", "weight":
     /// 3}]}`, or only the list. Other members are ignored. An entry may also be a group with
-    /// `targets` of its own, as in Prometheus's service discovery. `null` is an empty list or
-    /// group, because that is how Go programs write one.
+    /// `targets` of its own, as in Prometheus's service discovery. Its targets get its
+    /// `labels`. `null` is an empty list or group, because that is how Go programs write one.
     ///
     /// # Errors
     /// The first problem, in one line, if the text is not such a list or no entry is usable.
@@ -125,18 +125,27 @@ impl TargetList {
             list.ok_or_else(|| TargetListError::Content("it has no list `targets`".to_owned()))?;
         // Groups often repeat an address, which must not count towards the limit.
         let mut seen = HashSet::new();
-        let entries: Vec<&Json> = list
-            .iter()
-            .flat_map(|entry| group_entries(entry).unwrap_or(std::slice::from_ref(entry)))
-            .filter(|entry| entry.as_str().is_none_or(|address| seen.insert(address)))
-            .collect();
+        let mut entries = Vec::new();
+        let mut shared_labels = Vec::new();
+        for member in list {
+            let (group, labels) = match group_entries(member) {
+                Some(group) => (group, labels_of_json(group_member(member, TARGET.labels.name()))),
+                None => (std::slice::from_ref(member), Labels::default()),
+            };
+            for entry in group {
+                if entry.as_str().is_none_or(|address| seen.insert(address)) {
+                    entries.push(entry);
+                    shared_labels.push(labels.clone());
+                }
+            }
+        }
         let targets: tree::Value = entries.iter().map(|entry| value(entry)).collect();
         let quote = |index: usize, _: &Item<'_>| {
             let address = entries[index].get(TARGET.address.name());
             value_text(&value(address.filter(|json| !json.is_null()).unwrap_or(entries[index])))
         };
-        read(tree::Table::new().with(POOL.targets.name(), targets), |_| String::new(), quote)
-            .map_err(TargetListError::Content)
+        let table = tree::Table::new().with(POOL.targets.name(), targets);
+        read(table, &shared_labels, |_| String::new(), quote).map_err(TargetListError::Content)
     }
 
     fn require_all(self) -> Result<Vec<Target>, TargetListError> {
@@ -189,6 +198,9 @@ pub fn targets_to_json(targets: &[Target], more: &[(&str, Json)]) -> String {
         if let Some(name) = &target.name {
             entry["name"] = name.as_str().into();
         }
+        if !target.labels.is_empty() {
+            entry["labels"] = target.labels.iter().collect();
+        }
         if let Some(port) = target.health_port {
             entry["health_port"] = port.into();
         }
@@ -214,10 +226,20 @@ fn value(json: &Json) -> Value {
     }
 }
 
-/// The member `targets` of an object. Prometheus ignores the case of its name.
+/// The labels in an object of another program's JSON, as far as they are valid.
+pub fn labels_of_json(object: Option<&Json>) -> Labels {
+    let members = object.and_then(Json::as_object).into_iter().flatten();
+    Labels::of_metadata(members.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?))))
+}
+
 fn group_targets(json: &Json) -> Option<&Json> {
+    group_member(json, POOL.targets.name())
+}
+
+/// A member of an object. Prometheus ignores the case of its name.
+fn group_member<'j>(json: &'j Json, name: &str) -> Option<&'j Json> {
     let mut members = json.as_object()?.iter();
-    members.find(|(key, _)| key.eq_ignore_ascii_case(POOL.targets.name())).map(|(_, list)| list)
+    members.find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
 }
 
 fn entries(list: &Json) -> Option<&[Json]> {
@@ -239,9 +261,11 @@ fn group_entries(entry: &Json) -> Option<&[Json]> {
 }
 
 /// Reads a list. `locate` returns the prefix for a message about an offset, and `quote` the address
-/// of the entry with an index, or else the whole entry.
+/// of the entry with an index, or else the whole entry. An entry without labels of its own gets the
+/// `shared_labels` with its index.
 fn read(
     mut table: tree::Table,
+    shared_labels: &[Labels],
     locate: impl Fn(usize) -> String,
     quote: impl Fn(usize, &Item<'_>) -> String,
 ) -> Result<TargetList, String> {
@@ -261,7 +285,10 @@ fn read(
     let mut indexes = HashMap::new();
     for (number, item) in items.iter().enumerate() {
         let entry = read_entry(item).filter(|_| !cx.has_problems());
-        if let Some(entry) = entry {
+        if let Some(mut entry) = entry {
+            if entry.labels.is_empty() {
+                entry.labels = shared_labels.get(number).cloned().unwrap_or_default();
+            }
             let index =
                 *indexes.entry(normalized_key(&entry.address)).or_insert(list.targets.len());
             match list.targets.get(index) {

@@ -242,6 +242,10 @@ pub fn read_route<'a>(
             );
         }
     }
+    if traffic == Traffic::Requests && reader.has(ROUTE.subset) && action.pools().next().is_none() {
+        let advice = "add `pool` or `split`, or remove it";
+        reader.conflict(ROUTE.subset, "`subset` has no effect without a pool", advice);
+    }
     let label = conditions::label(name.as_ref(), &when);
     let issuer = reader.get(ROUTE.issuer);
     let route = Route { name, label, when, action, policies, issuer, origin: None, site: None };

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use evenkeel_http_filters::filter::DynFilter;
 use evenkeel_http_filters::{Compression, Cors, HeaderRules, Rewrite};
-use evenkeel_types::{PoolName, Regex, RouteName};
+use evenkeel_types::{Labels, PoolName, Regex, RouteName};
 
 use crate::action::{RedirectKeys, RespondKeys};
 use crate::addresses::access_list::AccessList;
@@ -40,6 +40,7 @@ use evenkeel_schema::extension;
 use evenkeel_schema::extension::FILTER;
 use evenkeel_schema::extension::NamedExtension;
 use evenkeel_schema::prelude::*;
+use evenkeel_schema::values::labels;
 
 section! {
     /// Sends requests that match `when` to a `pool`, divides them between several by `split`, or
@@ -89,6 +90,11 @@ section! {
     /// `client-ip`, `header:NAME` or `cookie:NAME`. Without it, or for requests that lack it, each
     /// request is shared out by itself, unless its pool has `affinity`.
     split_by: ClientKey = form("\"client-ip\", \"header:NAME\" or \"cookie:NAME\"");
+    /// Forward only to the [targets with all these labels](../guides/subsets.md), such as
+    /// `{ version = "2" }`. If the pool has none, the request gets 503 (`no-matching-target`).
+    pub subset: Labels = map(),
+        read labels::read(reader, ROUTE.subset),
+        print |policies, out| labels::print(ROUTE.subset, &policies.subset, out);
     respond: SubTable<RespondKeys> = one();
     redirect: SubTable<RedirectKeys> = one();
     /// Runs the [PHP](../guides/php.md) scripts in `files.root` on the php-fpm at this address, or in

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use evenkeel_balance::{Picker, TargetIndex};
 use evenkeel_http_filters::filter::{AsyncFilter, DynFilter, Filter, SyncAdapter};
-use evenkeel_types::{PoolName, TargetAddr};
+use evenkeel_types::{Labels, PoolName, TargetAddr};
 
 use crate::definition::quoted;
 use crate::prelude::*;
@@ -21,7 +21,8 @@ pub(crate) const CUSTOM: &str = "custom:";
 /// A way to choose targets: `algorithm = "custom:NAME"`.
 pub trait CustomAlgorithm: Send + Sync + 'static {
     /// Builds a picker for two or more eligible targets of the same priority. Called on the control
-    /// plane whenever the pool's targets, their weights or their statuses change.
+    /// plane whenever the pool's targets, their weights or their statuses change. For a subset that a
+    /// filter selects, it is called on the worker of the first such request after a change.
     fn build(&self, targets: &[EligibleTarget]) -> Picker;
 }
 
@@ -34,6 +35,8 @@ pub struct EligibleTarget {
     pub address: TargetAddr,
     /// Its share in relation to the others, with slow start applied; at least 1.
     pub weight: u16,
+    /// From the configuration or from discovery.
+    pub labels: Labels,
 }
 
 /// A way to probe targets: `health = { check = "custom:NAME" }`.
@@ -45,14 +48,13 @@ pub trait CustomCheck: Send + Sync + 'static {
 }
 
 /// A discovery source: `discover = { custom = "NAME" }`.
-pub trait CustomDiscovery: Send + Sync + 'static {
+///
+/// To list targets with labels, implement it for [`LabeledTarget`] as `T`.
+pub trait CustomDiscovery<T = DiscoveredTarget>: Send + Sync + 'static {
     /// Lists all targets of a pool. Called again `interval` after it has returned; it may also wait
     /// until something changes. Runs on the control plane's tokio runtime, and must not block.
     /// After an error or a panic, the last targets stay in use.
-    fn list(
-        &self,
-        pool: &str,
-    ) -> impl Future<Output = Result<Vec<DiscoveredTarget>, BoxError>> + Send;
+    fn list(&self, pool: &str) -> impl Future<Output = Result<Vec<T>, BoxError>> + Send;
 }
 
 /// A target from a discovery source. It is validated like one in the configuration.
@@ -64,6 +66,21 @@ pub struct DiscoveredTarget {
     pub weight: u16,
     /// Lower numbers are preferred.
     pub priority: u16,
+}
+
+/// A target from a discovery source, with labels.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LabeledTarget {
+    /// Its address, weight and priority.
+    pub target: DiscoveredTarget,
+    /// What routes and filters select it by.
+    pub labels: Labels,
+}
+
+impl From<DiscoveredTarget> for LabeledTarget {
+    fn from(target: DiscoveredTarget) -> Self {
+        Self { target, labels: Labels::default() }
+    }
 }
 
 /// Any error from a custom check or discovery source.
@@ -82,7 +99,7 @@ pub struct Extensions {
     #[doc(hidden)]
     pub checks: Vec<NamedExtension<AsyncCallback<TargetAddr, ()>>>,
     #[doc(hidden)]
-    pub discovery_sources: Vec<NamedExtension<AsyncCallback<PoolName, Vec<DiscoveredTarget>>>>,
+    pub discovery_sources: Vec<NamedExtension<AsyncCallback<PoolName, Vec<LabeledTarget>>>>,
     #[doc(hidden)]
     pub filters: Vec<NamedExtension<dyn DynFilter>>,
 }
@@ -114,11 +131,18 @@ impl Extensions {
 
     /// Allows `discover = { custom = "NAME" }` in pools.
     #[must_use]
-    pub fn discovery(mut self, name: &str, discovery: impl CustomDiscovery) -> Self {
+    pub fn discovery<T: Into<LabeledTarget>>(
+        mut self,
+        name: &str,
+        discovery: impl CustomDiscovery<T>,
+    ) -> Self {
         let discovery = Arc::new(discovery);
-        let callback: Arc<AsyncCallback<PoolName, Vec<DiscoveredTarget>>> = Arc::new(move |pool| {
+        let callback: Arc<AsyncCallback<PoolName, Vec<LabeledTarget>>> = Arc::new(move |pool| {
             let discovery = Arc::clone(&discovery);
-            Box::pin(async move { discovery.list(pool.as_str()).await })
+            Box::pin(async move {
+                let listed = discovery.list(pool.as_str()).await?;
+                Ok(listed.into_iter().map(Into::into).collect())
+            })
         });
         self.discovery_sources.push(NamedExtension::new(name, callback));
         self

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use evenkeel_admin_api::{NewCanary, NewDeployment};
 use evenkeel_config::{Config, Pool, ReplicationRole, Target};
-use evenkeel_types::TargetAddr;
+use evenkeel_types::{Labels, TargetAddr};
 
 use crate::checks::Checks;
 use crate::error::DeployError;
@@ -105,9 +105,26 @@ fn targets(addresses: &[String], pool: &Pool) -> Result<Vec<Target>, DeployError
         if has_address(&targets, &address) {
             return Err(invalid(format!("{address} is listed twice")));
         }
-        targets.push(with_settings(address, &pool.targets));
+        let Some(labels) = labels_for(&address, &pool.targets) else {
+            return Err(invalid(format!(
+                "the pool's targets have different labels, so those of {address} are unknown; \
+                 change `targets` in the configuration instead"
+            )));
+        };
+        targets.push(Target { labels, ..with_settings(address, &pool.targets) });
     }
     Ok(targets)
+}
+
+/// A target that stays keeps its labels, and a new one gets those of the old ones. `None` if they differ,
+/// since a guess could send one subset's requests to another's server.
+fn labels_for(address: &TargetAddr, old: &[Target]) -> Option<Labels> {
+    if let Some(same) = old.iter().find(|one| one.address == *address) {
+        return Some(same.labels.clone());
+    }
+
+    let labels = old.first().map(|first| first.labels.clone()).unwrap_or_default();
+    old.iter().all(|one| one.labels == labels).then_some(labels)
 }
 
 /// A target that stays keeps its settings, unless they drain it. A new one gets the limit that

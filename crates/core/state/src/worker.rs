@@ -17,7 +17,7 @@ use evenkeel_cache::{Purge, ResponseCache};
 use evenkeel_config::{Config, Country};
 use evenkeel_rate_limit::RateLimitKey;
 use evenkeel_types::{
-    ClientAddr, IdMap, ListenerName, PoolName, Reason, SplitMix64, TargetId, WorkerId,
+    ClientAddr, IdMap, ListenerName, PoolName, Reason, SplitMix64, Subset, TargetId, WorkerId,
 };
 
 use self::outcomes::OutcomeRecorder;
@@ -364,6 +364,27 @@ impl Worker {
     /// The current version of a pool; `None` if it was removed.
     pub fn pool(&self, name: &PoolName) -> Option<PoolRef> {
         self.published.load().pools.get(name).map(|pool| self.hold(pool))
+    }
+
+    /// The current version of a pool or of a subset; `None` if the pool was removed.
+    pub fn current(&self, pool: &Pool) -> Option<PoolRef> {
+        match pool.subset() {
+            Some(subset) => self.subset(pool.name(), subset),
+            None => self.pool(pool.name()),
+        }
+    }
+
+    /// Like [`Worker::pool`], with only the targets of `subset`.
+    pub fn subset(&self, name: &PoolName, subset: &Subset) -> Option<PoolRef> {
+        let snapshot = self.published.load();
+        let whole = snapshot.pools.get(name)?;
+
+        if let Some(held) = self.pools.borrow().get(&whole.subset_number(subset))
+            && held.is_subset_of(whole, subset)
+        {
+            return Some(held.clone());
+        }
+        Some(self.hold(&whole.narrowed_to(subset)))
     }
 
     /// Like [`Worker::pool`], but also finds a removed pool that still has work.

@@ -11,6 +11,7 @@ mod helpers;
 mod keys;
 mod policies;
 mod stopping;
+mod subsets;
 
 use evenkeel::prelude::*;
 use evenkeel_testkit::{Load, LoadPlan, Origin, reconcile};

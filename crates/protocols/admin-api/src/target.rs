@@ -129,6 +129,9 @@ pub struct Target {
     /// Its `name`, or that of its agent, container or Consul instance.
     #[serde(default)]
     pub name: Option<String>,
+    /// What routes, scripts and filters select it by.
+    #[serde(default)]
+    pub labels: std::collections::BTreeMap<String, String>,
     /// Its number, which is unique in this process.
     pub id: u32,
     /// Whether it may be chosen.

@@ -71,6 +71,10 @@ pub(super) fn explain(
         targets: listed.iter().chain(late).map(|target| candidate(target)).collect(),
         more_targets: pool.targets.len() - listed.len() - usize::from(late.is_some()),
     });
+    if let Some(subset) = pool.subset() {
+        let value = format!("only the targets with {subset}");
+        explanation.effects.push(Setting { key: "subset".to_owned(), value });
+    }
     if pool.config.discover.is_some() {
         explanation
             .assumed

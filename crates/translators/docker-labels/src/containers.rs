@@ -5,7 +5,7 @@ use std::net::IpAddr;
 
 use evenkeel_config::listing::{at, collect, weight_of};
 use evenkeel_config::{Target, TargetList};
-use evenkeel_types::{PoolName, TargetAddr};
+use evenkeel_types::{LabelError, Labels, PoolName, TargetAddr};
 use serde_json::Value as Json;
 
 /// The state of a container that has stopped, but whose routes are kept.
@@ -110,7 +110,9 @@ impl ContainerReader<'_> {
             text.parse().map_err(|_| format!("has a weight of {text:?}, which is not a number"))
         });
         let weight = weight_of(weight.transpose()?);
-        Ok(Target { name: name(container).parse().ok(), weight, ..Target::new(address) })
+        let labels = target_labels(container)
+            .map_err(|error| format!("has a label that cannot be used: {error}"))?;
+        Ok(Target { name: name(container).parse().ok(), labels, weight, ..Target::new(address) })
     }
 
     /// Whether it is in this network, directly or through `--network container:…`.
@@ -268,6 +270,14 @@ pub fn label<'c>(container: &'c Json, name: &str) -> Option<&'c str> {
     container["Labels"][format!("{LABEL_PREFIX}.{name}")].as_str()
 }
 
+/// Each `evenkeel.label.NAME` of a container is the label `NAME` of its target.
+fn target_labels(container: &Json) -> Result<Labels, LabelError> {
+    let all = container["Labels"].as_object().into_iter().flatten();
+    Labels::new(
+        all.filter_map(|(key, value)| key.strip_prefix("evenkeel.label.").zip(value.as_str())),
+    )
+}
+
 fn ports(container: &Json) -> impl Iterator<Item = &Json> {
     container["Ports"].as_array().into_iter().flatten()
 }
@@ -310,7 +320,9 @@ mod tests {
         let TargetList { targets, skipped } = found.list();
         let serving = targets.iter().map(|target| {
             assert_eq!(target.name.as_ref().unwrap().as_str(), "web");
-            format!("{} {}", target.address, target.weight.as_u16())
+            format!("{} {} {}", target.address, target.weight.as_u16(), target.labels)
+                .trim_end()
+                .to_owned()
         });
         let unhealthy = found.unhealthy.values().map(|address| format!("unhealthy {address}"));
         serving.chain(unhealthy).chain(skipped).collect()
@@ -335,6 +347,7 @@ mod tests {
                 json!({ "evenkeel.port": "81", "evenkeel.network": "inner", "evenkeel.weight": "3" }),
                 "10.9.0.2:81 3",
             ),
+            (json!({ "evenkeel.label.app.shard": "a" }), "172.17.0.2:80 1 app.shard=a"),
             (json!({ "evenkeel.network": "a6" }), "[2001:db8::2]:80 1"),
             (json!({ "Networks": { "host": { "IPAddress": "" } } }), "192.0.2.1:80 1"),
             (json!({ "Networks": null, "Ports": published }), "192.0.2.1:8080 1"),
@@ -350,6 +363,7 @@ mod tests {
             (json!({ "evenkeel.port": "http" }), "which is not a port"),
             (json!({ "evenkeel.port": "65536" }), "which cannot be used"),
             (json!({ "evenkeel.network": "none" }), "has no address in the network \"none\""),
+            (json!({ "evenkeel.label.": "a" }), "has a label that cannot be used"),
             (json!({ "evenkeel.weight": "much" }), "which is not a number"),
             (json!({ "Networks": {}, "Ports": published }), "has no address"),
             (json!({ "Networks": { "pasta": {} } }), "publish its port 80"),

@@ -52,6 +52,7 @@ pub(crate) fn unknown_label(container: &Json) -> Option<&str> {
     };
     let is_unknown = |label: &&str| match label.split('.').collect::<Vec<_>>()[..] {
         ["evenkeel", "port" | "network" | "weight"]
+        | ["evenkeel", "label", _, ..]
         | ["evenkeel", "pool", ..]
         | ["evenkeel", "route", _, _, ..] => false,
         // The prefix itself is misspelt.

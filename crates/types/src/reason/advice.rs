@@ -37,6 +37,7 @@ advice! {
     SourceNotLocal => "Set the pool's `source` to an address of this machine.";
     NotResolved NameGone NameUnanswered => "Check the spelling of the target's name, its DNS record, and `[resolver]`.";
     NoTarget TargetDown => "Run `evenkeel status targets` to see why each target is unavailable, or add a target.";
+    NoMatchingTarget => "Compare the route's `subset`, or what its filters and scripts select, with the labels in `evenkeel status targets`.";
     BreakerOpen BrokenAnswers ErrorShare TrialsFailed => "Read the target's log, and run `evenkeel status errors` to see the failed requests. The target is tried again automatically.";
     SlowAnswers TargetBusy => "Check the load of the target, or add targets.";
     Maintenance => "When the work is done, remove the site's key `maintenance` if it has one, and otherwise run `evenkeel maintenance off POOL`.";

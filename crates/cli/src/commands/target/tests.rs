@@ -16,6 +16,7 @@ pub(crate) fn seen(state: TargetState, in_flight: u64) -> ApiTarget {
         reason: None,
         weight: 1,
         name: None,
+        labels: [].into(),
         priority: 0,
         max_connections: None,
         emergency: false,

@@ -353,12 +353,15 @@ impl ContributedPool {
         self
     }
 
-    /// Adds a target with its name, weight and priority.
+    /// Adds a target with its name, labels, weight and priority.
     pub fn target(mut self, target: &Target) -> Self {
         let mut keys = Table::new().with("address", target.address.to_string());
         keys = keys.with("weight", target.weight.as_u16()).with("priority", target.priority);
         if let Some(name) = &target.name {
             keys.set("name", name.as_str());
+        }
+        for (name, value) in target.labels.iter() {
+            *keys.table_mut("labels").value_mut(name) = value.into();
         }
         self.keys.value_mut("targets").push(keys.into());
         self

@@ -17,6 +17,7 @@ pub(crate) mod port_ranges;
 pub(crate) mod request_timeouts;
 pub(crate) mod service;
 pub(crate) mod subrequest_pools;
+pub(crate) mod subsets;
 pub(crate) mod tls;
 pub(crate) mod tunnel;
 pub(crate) mod udp;

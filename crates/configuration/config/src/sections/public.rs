@@ -91,7 +91,7 @@ pub use evenkeel_policy::{
 };
 pub use evenkeel_schema::extension::{
     AsyncCallback, BoxError, CustomAlgorithm, CustomCheck, CustomDiscovery, DiscoveredTarget,
-    EligibleTarget, Extensions, NamedExtension,
+    EligibleTarget, Extensions, LabeledTarget, NamedExtension,
 };
 pub use evenkeel_schema::values::secret::{Secret, SecretSource};
 pub use evenkeel_schema::values::service_url::{ServiceUrl, ServiceUrlTls};

@@ -184,7 +184,10 @@ section! {
     let () = sources::check(&reader.setting(TOP.kubernetes).key_position(TOP.kubernetes), kubernetes.iter().flat_map(|own| &own.ingress).flat_map(|own| &own.listeners), cx, &listeners);
     let () = hint_at_two_names(reader.setting(TOP.fleet), fleet.as_deref(), cluster.as_deref());
     let () = check_across_tables(cx, tops, &pools, &listeners, &routers);
-    let () = listener::subrequest_pools::check(cx, &pools, &listeners, &scripts, &firewalls);
+    let () = {
+        listener::subsets::hint(cx, &pools, &listeners);
+        listener::subrequest_pools::check(cx, &pools, &listeners, &scripts, &firewalls);
+    };
     let has_shared_secret = sync.is_some() || has_fleet_secret || cluster.as_ref().is_some_and(|own| own.token_key.is_some());
     let has_other_nodes = !routers.is_empty() || fleet.is_some() || cluster.is_some() || kubernetes.is_some();
     let () = challenges::check(cx, &pools, &listeners, has_other_nodes && !has_shared_secret);

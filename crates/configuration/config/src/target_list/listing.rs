@@ -3,6 +3,7 @@
 use evenkeel_types::{TargetAddr, Weight};
 
 use super::TargetList;
+pub use super::labels_of_json;
 use crate::Target;
 
 /// Separates targets from the errors of unusable entries. The order depends only on the targets,

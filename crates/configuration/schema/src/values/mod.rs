@@ -8,6 +8,7 @@ pub mod command;
 pub mod credentials;
 pub mod data_rate;
 pub mod expiry;
+pub mod labels;
 pub mod library_types;
 pub mod lists;
 pub mod log_filter;

@@ -319,12 +319,16 @@ impl AppState {
 }
 
 fn validate_new_target(new: NewTarget) -> ApiResult<evenkeel_config::Target> {
-    let NewTarget { address: written, name, weight, priority, max_connections, save: _ } = new;
+    let NewTarget { address: written, name, labels, weight, priority, max_connections, save: _ } =
+        new;
+    let labels =
+        evenkeel_types::Labels::new(labels.iter().map(|(name, value)| (&**name, &**value)));
     Ok(evenkeel_config::Target {
         has_ports: false,
         agent_kind: evenkeel_types::AgentKind::Unknown,
         address: address(&written, "address")?,
         name: name.as_deref().map(validate_name).transpose()?,
+        labels: labels.map_err(|error| bad_input(error.to_string()).at("labels"))?,
         weight: weight.map_or(Ok(Weight::ONE), validate_weight)?,
         priority: priority.map_or(Ok(0), validate_priority)?,
         max_connections: max_connections.map(validate_limit).transpose()?,

@@ -57,6 +57,7 @@ pub(crate) fn target(pool: &Pool, target: &Target, history: &TrafficHistory) -> 
         pool: pool.name().to_string(),
         address: target.address.to_string(),
         name: target.name.as_ref().map(ToString::to_string),
+        labels: target.labels.iter().map(|(name, value)| (name.into(), value.into())).collect(),
         id: target.id.0,
         state: state(status),
         reason: reason.map(|reason| reason.as_str().to_owned()),

@@ -132,7 +132,8 @@ fn of_instance(entry: &Json) -> Result<Target, String> {
     let state = if has_check(entry, "warning") { "Warning" } else { "Passing" };
     let weight = service["Weights"][state].as_u64();
     let name = text(&service["ID"]).and_then(|id| id.parse().ok());
-    Ok(Target { name, weight: weight_of(weight), ..Target::new(address) })
+    let labels = evenkeel_config::listing::labels_of_json(service.get("Meta"));
+    Ok(Target { name, labels, weight: weight_of(weight), ..Target::new(address) })
 }
 
 #[cfg(test)]

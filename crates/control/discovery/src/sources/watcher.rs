@@ -160,6 +160,7 @@ impl SourceWatcher {
                 agent_kind: evenkeel_types::AgentKind::Unknown,
                 address: target.address.clone(),
                 name: target.name.clone(),
+                labels: target.labels.clone(),
                 weight: target.weight,
                 priority: target.priority,
                 max_connections: target.max_connections,

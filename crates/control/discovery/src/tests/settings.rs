@@ -20,6 +20,7 @@ fn target(address: &str) -> Target {
         priority: 0,
         max_connections: None,
         health_port: None,
+        labels: evenkeel_types::Labels::default(),
         has_ports: false,
         agent_kind: evenkeel_types::AgentKind::Unknown,
     }

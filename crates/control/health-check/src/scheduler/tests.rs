@@ -192,6 +192,7 @@ fn agents_are_scheduled_separately_and_retried_soon_when_unreachable() {
     let address = TargetAddr::Agent(AgentId(1));
     let agent = evenkeel_config::Target {
         health_port: None,
+        labels: evenkeel_types::Labels::default(),
         has_ports: false,
         agent_kind: evenkeel_types::AgentKind::Unknown,
         address,

@@ -87,9 +87,26 @@ impl PoolRef {
             && !entry.has_own_share()
             && !self.makes_room_for(consumer)
         {
-            return self.last_resort(context, tried).map(LeaseGrant::Now).ok_or(Reason::QueueFull);
+            return self.beside_full_queue(context, tried).map(LeaseGrant::Now);
         }
         Ok(LeaseGrant::Wait(entry))
+    }
+
+    /// The requests of one subset can fill the queue, while other targets have room.
+    #[cold]
+    fn beside_full_queue(
+        &self,
+        context: &SelectionContext,
+        tried: &TriedTargets,
+    ) -> Result<Lease, Reason> {
+        if self.shares_queue_with_subsets() {
+            match self.choose(context, tried) {
+                Ok(choice) => return Ok(Lease::begin(self.clone(), choice, context.worker)),
+                Err(SelectError::NoTarget) => return Err(self.no_target_reason()),
+                Err(SelectError::Saturated) => {}
+            }
+        }
+        self.last_resort(context, tried).ok_or(Reason::QueueFull)
     }
 
     #[cold]
@@ -213,9 +230,11 @@ impl QueueEntry {
         tried: &TriedTargets,
         consumer: Option<&Consumer>,
     ) -> Result<Option<Lease>, Reason> {
-        // A retry may be unable to use the target that becomes free, and would hold up all others.
+        // A retry, or a request for a subset, may be unable to use the target that becomes free, and would
+        // hold up all others.
+        let takes_any_target = tried.is_empty() && self.pool.subset.is_none();
         let (Some(queue), Some(consumer), true) =
-            (self.pool.live.fair.get(), consumer, tried.is_empty())
+            (self.pool.live.fair.get(), consumer, takes_any_target)
         else {
             return self.next(context, tried).await;
         };

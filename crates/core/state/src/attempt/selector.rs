@@ -230,7 +230,7 @@ impl TargetSelector {
     #[cold]
     fn switch_pool(&mut self, worker: &Worker) {
         // A removed pool still serves the requests that were already routed to it.
-        let Some(now) = worker.pool(self.pool.name()) else { return };
+        let Some(now) = worker.current(&self.pool) else { return };
         if self.has_other_agents(worker) && !self.has_others(&self.attempts.tried) {
             self.reset_attempts();
         }

@@ -19,5 +19,7 @@ pub(crate) mod pool;
 pub(crate) mod restart;
 pub(crate) mod shared_limit;
 pub(crate) mod sites;
+mod subset;
+pub(crate) mod tables;
 pub(crate) mod target;
 pub(crate) mod timeout_history;

@@ -1,5 +1,6 @@
 //! A pool as the proxies see it.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU8;
 use std::sync::atomic::Ordering::{AcqRel, Acquire, Relaxed, SeqCst};
@@ -10,7 +11,7 @@ use evenkeel_balance::{Table, TargetIndex};
 use evenkeel_config::edit::AdminState;
 use evenkeel_health::{AdaptiveLimit, Outcome, RetryBudget};
 use evenkeel_http1::ResponseDefect;
-use evenkeel_types::{IdMap, PoolName, Reason, TargetAddr, TargetId, WorkerId};
+use evenkeel_types::{IdMap, PoolName, Reason, Subset, TargetAddr, TargetId, WorkerId};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 
@@ -107,7 +108,27 @@ pub(crate) struct Canary {
     pub(crate) percent: u8,
 }
 
-/// A pool. Never changes within a snapshot.
+/// What a pool that stands for a subset knows about that.
+#[derive(Debug)]
+pub(crate) struct SubsetInfo {
+    pub(crate) subset: Subset,
+    /// See [`Pool::cache_name`].
+    pub(crate) cache_name: Box<str>,
+    /// The whole pool has targets, but none of them belongs to the subset.
+    pub(crate) is_unmatched: bool,
+    /// The version of the whole pool that it was made from.
+    pub(crate) whole: std::sync::Weak<Pool>,
+}
+
+/// The subsets that have been made from one version of a pool.
+#[derive(Debug, Default)]
+pub(crate) struct KnownSubsets {
+    pub(crate) pools: HashMap<Subset, Arc<Pool>>,
+    /// A measure of their memory.
+    pub(crate) size: usize,
+}
+
+/// A pool, or a [subset](Pool::narrowed_to) of one. Never changes within a snapshot.
 #[derive(Debug)]
 pub struct Pool {
     /// A number from 0 up that stays the same across reloads.
@@ -132,6 +153,14 @@ pub struct Pool {
     pub(crate) target_slots: Box<[TargetSlot]>,
     /// Their weights, as slow start and the headroom of other nodes reduce them.
     pub(crate) weights: Box<[u16]>,
+    /// How much of its share each has reached in its slow start, in tenths.
+    pub(crate) slow_start_tenths: Box<[u8]>,
+    /// That of `live`. A subset has its own, or the turns of others could always skip one of its targets.
+    pub(crate) sequence: Arc<CachePadded<AtomicU64>>,
+    /// Set if `targets` are only a subset of the pool.
+    pub(crate) subset: Option<Box<SubsetInfo>>,
+    /// Workers take this lock only for a subset that they do not hold already.
+    pub(crate) subsets: Mutex<KnownSubsets>,
     /// Each member's slot, if the pool has affinity.
     pub(crate) slots: IdMap<TargetId, TargetIndex>,
     /// Counters that outlive the snapshot.
@@ -385,6 +414,8 @@ impl Pool {
         };
         if self.admin_state.maintenance {
             Reason::Maintenance
+        } else if self.is_unmatched() {
+            Reason::NoMatchingTarget
         } else if self.targets.iter().any(has_open_breaker) {
             Reason::BreakerOpen
         } else {
@@ -435,7 +466,7 @@ impl Pool {
 pub struct PoolLive {
     /// Shared by all workers, so that equally weighted targets alternate exactly, whichever worker
     /// selects.
-    pub(crate) sequence: CachePadded<AtomicU64>,
+    pub(crate) sequence: Arc<CachePadded<AtomicU64>>,
     /// Leases held; counted only if the pool has a limit.
     pub(crate) limited: CachePadded<AtomicU32>,
     pub(crate) shared: SharedLimit,
@@ -499,7 +530,7 @@ impl PoolLive {
         budget_percent: u8,
     ) -> Self {
         Self {
-            sequence: CachePadded::default(),
+            sequence: Arc::default(),
             limited: CachePadded::default(),
             shared: SharedLimit::default(),
             hedge_after_us: AtomicU64::new(0),

@@ -11,7 +11,7 @@ use evenkeel_config::edit::AdminState;
 use evenkeel_health::{Activity, HealthState, Outcome, ServerReport, TargetRecord};
 use evenkeel_tls::TlsConnector;
 use evenkeel_types::{
-    AgentKind, Destination, Reason, TargetAddr, TargetId, TargetName, Weight, WorkerId,
+    AgentKind, Destination, Labels, Reason, TargetAddr, TargetId, TargetName, Weight, WorkerId,
 };
 
 use super::activity_flag::ActivityFlag;
@@ -137,6 +137,8 @@ pub struct Target {
     pub address: TargetAddr,
     /// Shown beside its address.
     pub name: Option<TargetName>,
+    /// What subsets select it by.
+    pub labels: Labels,
     /// The traffic that it serves, if it is an agent.
     pub agent_kind: AgentKind,
     /// How to reach it.

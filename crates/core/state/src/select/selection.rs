@@ -277,7 +277,7 @@ impl Pool {
         }
 
         let chosen = self.by_algorithm::<false>(context, tried);
-        self.live.sequence.fetch_add(1, Relaxed);
+        self.sequence.fetch_add(1, Relaxed);
         chosen.ok().or_else(|| self.available_slots().next())
     }
 
@@ -647,10 +647,10 @@ impl Pool {
                 context.random
             }
             Algorithm::RoundRobin | Algorithm::LeastConnections if !TAKES => {
-                self.live.sequence.load(Relaxed)
+                self.sequence.load(Relaxed)
             }
             Algorithm::RoundRobin | Algorithm::LeastConnections => {
-                self.live.sequence.fetch_add(1, Relaxed)
+                self.sequence.fetch_add(1, Relaxed)
             }
             _ => 0,
         };

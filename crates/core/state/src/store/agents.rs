@@ -251,6 +251,7 @@ mod tests {
             priority: 0,
             max_connections: None,
             health_port: None,
+            labels: evenkeel_types::Labels::default(),
             has_ports: false,
             agent_kind: evenkeel_types::AgentKind::Unknown,
         };

@@ -5,24 +5,24 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_balance::{
-    Algorithm, Candidate, Table, TargetIndex, build, build_custom, fitted_weights, hash_bytes,
-    hash_target, reduced_weights,
-};
+use evenkeel_balance::{Table, TargetIndex, fitted_weights, hash_bytes, reduced_weights};
 use evenkeel_config::edit::AdminState;
 use evenkeel_config::{
-    Action, AffinitySource, DiscoverySource, EligibleTarget, HealthCheck, ReplicationRole, Service,
-    SourceAddr,
+    Action, AffinitySource, DiscoverySource, HealthCheck, ReplicationRole, Service, SourceAddr,
 };
 use evenkeel_health::{HealthState, ServerReport};
-use evenkeel_types::{AgentId, Destination, DialAddr, IdMap, PoolName, Reason, TargetAddr, Weight};
+use evenkeel_types::{
+    AgentId, Destination, DialAddr, IdMap, PoolName, Reason, Subset, TargetAddr, Weight,
+};
+use parking_lot::Mutex;
 
 use super::agents::{Vacancy, headroom_of, uses_headroom};
 use super::{CompiledListener, PoolState, RoutingState, TargetState};
 use crate::pools::agent_kinds::AgentSlots;
 use crate::pools::expectation::PoolSupply;
-use crate::pools::pool::{Canary, FailOpen, Pool, PoolAdminState, TIERS, TargetSlot};
-use crate::pools::target::{StaleAddresses, Target, TargetOrigin, TargetStatus};
+use crate::pools::pool::{Canary, FailOpen, Pool, PoolAdminState, TargetSlot};
+use crate::pools::tables::Members;
+use crate::pools::target::{StaleAddresses, Target, TargetOrigin};
 use crate::select::dns_selection::DnsPools;
 use crate::select::split::PoolSplit;
 use crate::snapshot::route_plan::{EndpointPools, RouteAction, RoutePlan};
@@ -166,33 +166,6 @@ fn build_listener(
     endpoints: &HashMap<&PoolName, EndpointPools>,
     identity: u64,
 ) -> ListenerView {
-    let to_pool = |name: &PoolName| match endpoints.get(name) {
-        Some(endpoints) => Some(RouteAction::EndpointPools(endpoints.clone())),
-        None => pools.get(name).cloned().map(RouteAction::Pool),
-    };
-    // The configuration check ensures that pools exist.
-    let unavailable = || RouteAction::Respond { status: 503, body: Arc::from("") };
-    let action = |action: &Action| match action {
-        Action::Pool(name) => to_pool(name).unwrap_or_else(unavailable),
-        Action::Endpoint { pool, endpoint } => {
-            let own = pool.endpoint_pool(endpoint.as_str()).ok().and_then(|name| pools.get(&name));
-            own.or(pools.get(pool)).cloned().map_or_else(unavailable, RouteAction::Pool)
-        }
-        Action::Split { shares, by } => {
-            let known = shares
-                .iter()
-                .filter_map(|(name, share)| Some((Arc::clone(pools.get(name)?), *share)));
-            RouteAction::PoolSplit(PoolSplit::new(known, by.clone()))
-        }
-        Action::Respond { status, body, .. } => {
-            RouteAction::Respond { status: *status, body: Arc::clone(body) }
-        }
-        Action::Files => RouteAction::Files,
-        Action::Reject(reason) => RouteAction::Reject(*reason),
-        Action::Redirect { to, status } => {
-            RouteAction::Redirect { to: to.clone(), status: *status }
-        }
-    };
     let http = match &config.service {
         Service::Http(http) => Arc::clone(http),
         _ => Arc::default(),
@@ -220,12 +193,66 @@ fn build_listener(
         unrouted: compiled.unrouted,
         stats: compiled.stats,
         routes: plans
-            .map(|(route, filters)| RoutePlan::new(action(&route.action), filters.clone()))
+            .map(|(route, filters)| {
+                let subset = Subset::from(route.policies.subset.clone());
+                RoutePlan::new(
+                    route_action(&route.action, &subset, pools, endpoints),
+                    filters.clone(),
+                )
+            })
             .collect(),
         default: config
             .pool()
-            .and_then(to_pool)
+            .and_then(|name| pool_action(name, &Subset::default(), pools, endpoints))
             .map(|action| RoutePlan::new(action, compiled.default)),
+    }
+}
+
+fn route_action(
+    action: &Action,
+    subset: &Subset,
+    pools: &HashMap<PoolName, Arc<Pool>>,
+    endpoints: &HashMap<&PoolName, EndpointPools>,
+) -> RouteAction {
+    // The configuration check ensures that pools exist.
+    let unavailable = || RouteAction::Respond { status: 503, body: Arc::from("") };
+    match action {
+        Action::Pool(name) => {
+            pool_action(name, subset, pools, endpoints).unwrap_or_else(unavailable)
+        }
+        Action::Endpoint { pool, endpoint } => {
+            let own = pool.endpoint_pool(endpoint.as_str()).ok().and_then(|name| pools.get(&name));
+            let pool = own.or(pools.get(pool));
+            pool.map_or_else(unavailable, |pool| RouteAction::Pool(pool.narrowed_to(subset)))
+        }
+        Action::Split { shares, by } => {
+            let known = shares
+                .iter()
+                .filter_map(|(name, share)| Some((pools.get(name)?.narrowed_to(subset), *share)));
+            RouteAction::PoolSplit(PoolSplit::new(known, by.clone()))
+        }
+        Action::Respond { status, body, .. } => {
+            RouteAction::Respond { status: *status, body: Arc::clone(body) }
+        }
+        Action::Files => RouteAction::Files,
+        Action::Reject(reason) => RouteAction::Reject(*reason),
+        Action::Redirect { to, status } => {
+            RouteAction::Redirect { to: to.clone(), status: *status }
+        }
+    }
+}
+
+fn pool_action(
+    name: &PoolName,
+    subset: &Subset,
+    pools: &HashMap<PoolName, Arc<Pool>>,
+    endpoints: &HashMap<&PoolName, EndpointPools>,
+) -> Option<RouteAction> {
+    match endpoints.get(name) {
+        Some(endpoints) if subset.is_whole() => Some(RouteAction::EndpointPools(endpoints.clone())),
+        // Agents have no labels.
+        Some(_) => Some(RouteAction::Reject(Reason::NoMatchingTarget)),
+        None => pools.get(name).map(|pool| RouteAction::Pool(pool.narrowed_to(subset))),
     }
 }
 
@@ -247,7 +274,8 @@ fn build_pool(
     let weights = weights_of(state, &targets, uses_headroom(&state.config).then_some(headroom));
     let fail_open = FailOpen::of(&state.config, &targets);
     let tenths: Vec<u8> = targets.iter().map(|target| state.slow_start.tenths(target.id)).collect();
-    let tiers = build_tiers(&state.config, fail_open, &targets, &weights, &tenths);
+    let members = Members { targets: &targets, weights: &weights };
+    let tiers = members.tiers(&state.config, state.config.algorithm, fail_open, &tenths);
     let supply = PoolSupply {
         config: &state.config,
         admin_state,
@@ -257,15 +285,13 @@ fn build_pool(
     };
     let expected = supply.expectation();
     let by = state.config.affinity.as_ref().map(|affinity| &affinity.by);
-    let header_hash_table = matches!(
-        by,
-        Some(AffinitySource::Header(_) | AffinitySource::ApplicationCookie(_))
-    )
-    .then(|| {
-        let weights = weights_of(state, &targets, None);
-        let candidates = candidates(&targets, &weights, |target| target.tier(fail_open) == Some(0));
-        build(Algorithm::Rendezvous, &candidates)
-    });
+    let header_hash_table =
+        matches!(by, Some(AffinitySource::Header(_) | AffinitySource::ApplicationCookie(_))).then(
+            || {
+                Members { weights: &weights_of(state, &targets, None), ..members }
+                    .header_hash_table(fail_open)
+            },
+        );
     let canary = build_canary(state, &targets);
     let slots = (0..).map(TargetIndex).zip(&targets).map(|(slot, target)| (target.id, slot));
     let source = state.config.discover.as_ref().map(|discover| &discover.discovery_source);
@@ -287,6 +313,10 @@ fn build_pool(
         slots: if state.config.affinity.is_some() { slots.collect() } else { IdMap::default() },
         target_slots: targets.iter().map(|target| TargetSlot::of(target)).collect(),
         weights: weights.into(),
+        slow_start_tenths: tenths.into(),
+        sequence: Arc::clone(&state.live.sequence),
+        subset: None,
+        subsets: Mutex::default(),
         agent_slots: AgentSlots::of(&targets),
         targets,
         live: Arc::clone(&state.live),
@@ -353,13 +383,8 @@ fn build_canary(state: &PoolState, targets: &[Arc<Target>]) -> Option<Box<Canary
         return None;
     }
 
-    let serves = |target: &Target| {
-        target.is_staged()
-            && target.serves_remembered()
-            && target.status() != TargetStatus::Draining
-    };
-    let candidates = candidates(targets, &weights_of(state, targets, None), serves);
-    let table = build(state.config.algorithm, &candidates);
+    let members = Members { targets, weights: &weights_of(state, targets, None) };
+    let table = members.canary_table(state.config.algorithm);
     Some(Box::new(Canary { table, percent: state.canary_percent }))
 }
 
@@ -452,6 +477,7 @@ fn build_target(
         id: member.id,
         address: config.address.clone(),
         name: config.name.clone(),
+        labels: config.labels.clone(),
         agent_kind: config.agent_kind,
         destination,
         peer: member.peer.clone(),
@@ -478,45 +504,4 @@ fn build_target(
         emergency: listing.is_none(),
         live: Arc::clone(&member.live),
     }
-}
-
-fn build_tiers(
-    config: &evenkeel_config::Pool,
-    fail_open: FailOpen,
-    targets: &[Arc<Target>],
-    weights: &[u16],
-    slow_start_tenths: &[u8],
-) -> [Table; TIERS] {
-    let mut candidates = candidates(targets, weights, |_| false);
-    std::array::from_fn(|tier| {
-        for (candidate, target) in candidates.iter_mut().zip(targets) {
-            candidate.available = target.tier(fail_open) == Some(tier);
-        }
-        let Some(custom) = &config.custom_algorithm else {
-            return build(config.algorithm, &candidates)
-                .with_slow_start(&candidates, slow_start_tenths);
-        };
-        let eligible = |&(slot, weight): &(TargetIndex, u16)| EligibleTarget {
-            slot,
-            address: targets[slot.0 as usize].address.clone(),
-            weight,
-        };
-        build_custom(&candidates, &|members| {
-            custom.build(&members.iter().map(eligible).collect::<Vec<_>>())
-        })
-    })
-}
-
-fn candidates(
-    targets: &[Arc<Target>],
-    weights: &[u16],
-    is_available: impl Fn(&Target) -> bool,
-) -> Vec<Candidate> {
-    let candidate = |(target, weight): (&Arc<Target>, &u16)| Candidate {
-        key: hash_target(&target.address.to_string()),
-        weight: *weight,
-        priority: target.priority,
-        available: is_available(target),
-    };
-    targets.iter().zip(weights).map(candidate).collect()
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use evenkeel_config::edit::{AdminState, TargetEdit};
 use evenkeel_config::{Config, Target};
-use evenkeel_types::{TargetAddr, Weight};
+use evenkeel_types::{Labels, TargetAddr, Weight};
 
 use crate::pools::pool::{Pool, PoolEdit};
 use crate::pools::target::TargetOrigin;
@@ -18,6 +18,8 @@ use crate::store::{ChangeOrigin, Command};
 const POOL: &str = "pool";
 /// Followed by the address, weight, priority and limit of a configured target.
 const TARGET: &str = "target";
+/// Follows a [`TARGET`] that has a name or labels. Followed by that name, and by `NAME=VALUE` for each label.
+const IDENTITY: &str = "identity";
 /// Followed by the address and the admin state of any target.
 const STATE: &str = "state";
 
@@ -48,15 +50,15 @@ impl Registry {
                 pool.own_admin_state.maintenance,
                 pool.own_admin_state.pause_s
             ));
-            for Target { address, weight, priority, max_connections, health_port, .. } in
-                &pool.config.targets
-            {
+            for target in &pool.config.targets {
+                let Target { address, weight, priority, max_connections, health_port, .. } = target;
                 let max = max_connections.unwrap_or(0);
                 let port = health_port.unwrap_or(0);
                 records.push(format!(
                     "{TARGET}\n{address}\n{}\n{priority}\n{max}\n{port}",
                     weight.as_u16()
                 ));
+                records.extend(identity(target));
             }
             for target in
                 pool.targets.iter().filter(|target| target.listing != TargetOrigin::Delisted)
@@ -166,11 +168,31 @@ fn parse(records: &[String]) -> Option<(&str, MirroredPool<'_>)> {
                 max_connections: max.parse().ok().filter(|max| *max > 0),
                 ..Target::new(address.parse().ok()?)
             }),
+            [IDENTITY, name, ref labels @ ..] => {
+                let target = pool.targets.last_mut()?;
+                target.name = name.parse().ok();
+                target.labels =
+                    Labels::of_metadata(labels.iter().filter_map(|label| label.split_once('=')));
+            }
             [STATE, address, state, ..] => _ = pool.states.insert(address.parse().ok()?, state),
             _ => {}
         }
     }
     Some((name, pool))
+}
+
+/// Without this record, the queued requests of a subset would find no target.
+fn identity(target: &Target) -> Option<String> {
+    if target.name.is_none() && target.labels.is_empty() {
+        return None;
+    }
+
+    let name = target.name.as_ref().map_or("", |name| name.as_str());
+    let mut record = format!("{IDENTITY}\n{name}");
+    for (label, value) in target.labels.iter() {
+        record.extend(["\n", label, "=", value]);
+    }
+    Some(record)
 }
 
 /// How a pool finds and reaches targets. If that differs, the new list is of no use to an old
@@ -191,5 +213,30 @@ fn state(admin_state: AdminState, ends_affinity: bool) -> &'static str {
         AdminState::Draining if ends_affinity => DRAINED,
         AdminState::Draining => DRAINING,
         AdminState::Disabled => DISABLED,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_config::{EmptySource, load};
+
+    use super::*;
+
+    #[test]
+    fn an_old_process_gets_the_names_and_labels_of_targets() {
+        let registry = |targets: &str| {
+            let listener = "[listener.web]\nbind = ':80'\nprotocol = 'http'\npool = 'app'";
+            let text = format!("{listener}\n[pool.app]\ntargets = [{targets}]");
+            Registry::new(1, load(&text, "test", &EmptySource).unwrap(), 1)
+        };
+        let old = registry("'10.0.0.1:80'");
+        let new = registry(
+            "{ address = '10.0.0.1:80', labels = { a = 'b=c', d = '' } }, '10.0.0.2:80', \
+             { address = '10.0.0.3:80', name = 'third' }",
+        );
+
+        old.mirror_changes(&new.export_changes(0));
+        let [old, new] = [old, new].map(|own| own.snapshot().pools["app"].config.targets.clone());
+        assert_eq!(old, new);
     }
 }

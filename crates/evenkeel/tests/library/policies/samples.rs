@@ -38,6 +38,7 @@ const SAMPLES: &[[&str; 3]] = &[
     ["ban_on", "ban_on = 418", ""],
     ["challenge", "challenge.when = 'always'", "challenge.except = '192.0.2.0/24'"],
     ["cache", "cache.session_cookies = 'user'", "cache.ttl = '1m'"],
+    ["subset", "subset.shard = 'a'", ""],
     ["php", "", ""],
     ["files", "files.extensions = 'html'", "files.listing = true"],
     ["fastcgi", "fastcgi.params.A = 'a'", "fastcgi.params.B = 'b'"],

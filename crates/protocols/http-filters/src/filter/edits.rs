@@ -4,6 +4,7 @@
 use std::net::IpAddr;
 
 use evenkeel_http1::{Head, is_token};
+use evenkeel_types::{LabelError, Labels, Subset};
 
 use super::{Decision, Headers, Request, Response, WrittenFields};
 
@@ -27,7 +28,7 @@ pub enum EditError {
     Target,
     /// The route has chosen a file or a script already.
     #[error(
-        "on a route with files or FastCGI, a filter cannot change the method, the path, the query or the pool"
+        "on a route with files or FastCGI, a filter cannot change the method, the path, the query, the pool or the targets"
     )]
     ServesFiles,
     /// One of the two statuses has rules of its own for the body.
@@ -40,6 +41,9 @@ pub enum EditError {
         "a request has at most 32 log fields, whose names have 1 to 64 of the characters a-z, 0-9 and _"
     )]
     LogField,
+    /// No target can have this label or this name.
+    #[error(transparent)]
+    Label(#[from] LabelError),
 }
 
 /// The TLS session of the client's connection.
@@ -81,6 +85,8 @@ pub struct Choices {
     pub has_new_path: bool,
     /// The name of the pool that replaces the route's action.
     pub pool: Option<String>,
+    /// Which targets of the pool may get the request.
+    pub subset: Subset,
     /// What replaces the pool's `hash_by`.
     pub hash_key: Option<Vec<u8>>,
     /// The response of the filter that has just run.
@@ -100,7 +106,9 @@ pub struct LocalResponse {
 impl Choices {
     /// Whether the request line, the pool or the target differ from what the route has decided.
     pub fn changes_forwarding(&self) -> bool {
-        self.has_new_method || self.has_new_path || self.pool.is_some() || self.hash_key.is_some()
+        let has_new_target =
+            self.pool.is_some() || !self.subset.is_whole() || self.hash_key.is_some();
+        self.has_new_method || self.has_new_path || has_new_target
     }
 }
 
@@ -219,11 +227,31 @@ impl Request<'_> {
     /// # Errors
     /// [`EditError::ServesFiles`].
     pub fn set_pool(&mut self, name: &str) -> Result<(), EditError> {
-        if self.filtering.facts.serves_files {
-            return Err(EditError::ServesFiles);
-        }
+        self.forwarding_choices()?.pool = Some(name.to_owned());
+        Ok(())
+    }
 
-        self.filtering.choices.pool = Some(name.to_owned());
+    /// Lets only the targets with this label get the request, in all its attempts. This adds to the labels
+    /// of earlier calls and of the route's `subset`, and replaces one with the same name. If the pool has no
+    /// such target, the request is rejected (`no-matching-target`).
+    ///
+    /// # Errors
+    /// [`EditError::Label`] or [`EditError::ServesFiles`].
+    pub fn set_label(&mut self, name: &str, value: &str) -> Result<(), EditError> {
+        let labels = &mut self.forwarding_choices()?.subset.labels;
+        *labels = Labels::new(labels.iter().chain([(name, value)]))?;
+        Ok(())
+    }
+
+    /// Like [`set_label`](Self::set_label), for the pool's target with this `name` or address. No other
+    /// target gets the request if that one fails.
+    ///
+    /// # Errors
+    /// [`EditError::Label`] or [`EditError::ServesFiles`].
+    pub fn set_target(&mut self, target: &str) -> Result<(), EditError> {
+        let choices = self.forwarding_choices()?;
+        Labels::check("target", target)?;
+        choices.subset.target = Some(target.into());
         Ok(())
     }
 
@@ -261,6 +289,13 @@ impl Request<'_> {
         let value = value.as_ref();
         fields.push((key, value[..value.len().min(MAX_LOG_VALUE_BYTES)].to_vec()));
         Ok(())
+    }
+
+    fn forwarding_choices(&mut self) -> Result<&mut Choices, EditError> {
+        if self.filtering.facts.serves_files {
+            return Err(EditError::ServesFiles);
+        }
+        Ok(&mut self.filtering.choices)
     }
 
     /// `None` keeps that part.

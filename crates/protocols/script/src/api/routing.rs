@@ -1,4 +1,4 @@
-//! What Envoy's handle lacks: the choice of a pool and of a hash key, and fields of the access log.
+//! What Envoy's handle lacks: the choice of a pool, of targets and of a hash key, and fields of the access log.
 
 use evenkeel_http_filters::filter::{EditError, Request};
 use evenkeel_types::PoolName;
@@ -15,6 +15,18 @@ pub(super) fn add(native: &Functions<'_>) -> Result<()> {
         let pool = find_pool(context, name.to_str()?)?;
         require_unsent(context, "setPool")?;
         edit(context, |request| request.set_pool(pool.as_str()))
+    })?;
+
+    methods.add("setLabel", |_, context, (_, name, value): (This, Text, Text)| {
+        let (name, value) = (name.to_str()?, value.to_str()?);
+        require_unsent(context, "setLabel")?;
+        edit(context, |request| request.set_label(name, value))
+    })?;
+
+    methods.add("setTarget", |_, context, (_, target): (This, Text)| {
+        let target = target.to_str()?;
+        require_unsent(context, "setTarget")?;
+        edit(context, |request| request.set_target(target))
     })?;
 
     methods.add("setHashKey", |_, context, (_, key): (This, Text)| {

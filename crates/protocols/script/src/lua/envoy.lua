@@ -147,6 +147,8 @@ local shared = {
   connection = constant(connection),
   timestamp = timestamp,
   setPool = native.routing.setPool,
+  setLabel = native.routing.setLabel,
+  setTarget = native.routing.setTarget,
   setHashKey = native.routing.setHashKey,
   setLogField = native.routing.setLogField,
 }

@@ -123,7 +123,7 @@ fn missing_value(
             .then(|| (format!("another key of jwt_authn than {key}"), advice));
     }
     if name == "envoy.lb" {
-        return Some((format!("the metadata {name}"), "use setPool() or setHashKey()"));
+        return Some((format!("the metadata {name}"), "use setLabel(), setPool() or setHashKey()"));
     }
     if name.starts_with("envoy.filters.")
         && !own.contains(&name.as_str())

@@ -239,11 +239,12 @@ impl Exchange<'_> {
             self.stats.status = status;
             return ConnectionNext::Close;
         }
-        let is_unserved =
-            matches!(reason, Reason::NoTarget | Reason::BreakerOpen | Reason::NoRoute)
-                || (reason.is_dial_failure()
-                    && reason != Reason::Loop
-                    && !reason.is_local_exhaustion());
+        let is_unserved = matches!(
+            reason,
+            Reason::NoTarget | Reason::NoMatchingTarget | Reason::BreakerOpen | Reason::NoRoute
+        ) || (reason.is_dial_failure()
+            && reason != Reason::Loop
+            && !reason.is_local_exhaustion());
         let is_unsent =
             is_unserved && !self.stats.may_be_read && self.client.transport.is_tunnelled();
         let state = &self.request.filter_state;

@@ -21,9 +21,10 @@ impl Fetch<'_> {
         let retry = &selector.pool().config.retry;
         let is_unreached =
             reason.is_dial_failure() && reason != Reason::Loop && !reason.is_local_exhaustion();
-        let may_move =
-            matches!(reason, Reason::NoTarget | Reason::BreakerOpen | Reason::Maintenance)
-                || (is_unreached && retry.on_connect && retry.attempts > 0);
+        let may_move = matches!(
+            reason,
+            Reason::NoTarget | Reason::NoMatchingTarget | Reason::BreakerOpen | Reason::Maintenance
+        ) || (is_unreached && retry.on_connect && retry.attempts > 0);
 
         // A request leaves a vanished target only if it may be repeated.
         let has_left = reason == Reason::TargetVanished;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_types::{PoolName, TargetAddr};
 
-use crate::{AsyncCallback, DiscoveredTarget, NamedExtension, ServicePort};
+use crate::{AsyncCallback, LabeledTarget, NamedExtension, ServicePort};
 use evenkeel_schema::definition::quoted;
 use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::extension;
@@ -125,7 +125,7 @@ pub enum DiscoverySource {
     /// The endpoints of a Kubernetes Service.
     Kubernetes(ServicePort),
     /// A source that the embedding application provides.
-    Custom(NamedExtension<AsyncCallback<PoolName, Vec<DiscoveredTarget>>>),
+    Custom(NamedExtension<AsyncCallback<PoolName, Vec<LabeledTarget>>>),
     /// The agents that have registered this endpoint; `None`: any endpoint, each with a pool of its
     /// own.
     Agents(Option<PoolName>),

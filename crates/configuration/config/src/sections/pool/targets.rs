@@ -2,10 +2,10 @@
 
 use std::collections::HashMap;
 
-use evenkeel_types::{AgentKind, TargetAddr, TargetName, Weight};
+use evenkeel_types::{AgentKind, Labels, TargetAddr, TargetName, Weight};
 
 use evenkeel_schema::prelude::*;
-use evenkeel_schema::values::address;
+use evenkeel_schema::values::{address, labels};
 
 pub(super) const ADDRESS: &str =
     "an address such as \"10.0.0.1:8080\", \"web1:8080\" or \"unix:/run/app.sock\"";
@@ -37,6 +37,11 @@ section! {
     /// Shown beside the address in `status`, `top` and the dashboard. `evenkeel target` and the API
     /// accept it instead of the address, if only one target of the pool has it.
     pub name: Option<TargetName> = form("a name such as \"web1\"");
+    /// Such as `{ shard = "a" }`. Routes, scripts and filters can [select targets](../guides/subsets.md)
+    /// by them.
+    pub labels: Labels = map(),
+        read labels::read(reader, TARGET.labels),
+        print |target, out| labels::print(TARGET.labels, &target.labels, out);
     /// The target's share of the traffic, relative to the others; 0 drains it.
     /// Why this default: Targets get equal shares.
     weight: u16 = count(0, Weight::MAX as u64).or(1),
@@ -73,6 +78,7 @@ impl Target {
         Self {
             address,
             name: None,
+            labels: Labels::default(),
             weight: Weight::ONE,
             priority: 0,
             max_connections: None,

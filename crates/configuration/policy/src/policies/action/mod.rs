@@ -9,4 +9,5 @@ pub(crate) mod php;
 pub(crate) mod rewrite;
 pub(crate) mod rewrite_response;
 pub(crate) mod serve_guarded;
+pub(crate) mod subset;
 pub mod tables;

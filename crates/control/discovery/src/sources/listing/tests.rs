@@ -85,6 +85,13 @@ fn instances_give_their_names_to_targets() {
 }
 
 #[test]
+fn the_metadata_of_an_instance_are_its_labels() {
+    let meta = json!({ "shard": "a", "notes": "two\nlines" });
+    let consul = json!([{ "Service": { "Address": "10.0.0.1", "Port": 80, "Meta": meta } }]);
+    assert_eq!(instances(&consul.to_string()).targets[0].labels.to_string(), "shard=a");
+}
+
+#[test]
 fn bad_instance_does_not_affect_the_others() {
     let instance =
         |host: &str, port: u16| json!({ "Service": { "ID": "x", "Address": host, "Port": port } });

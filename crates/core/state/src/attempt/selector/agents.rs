@@ -55,11 +55,11 @@ impl TargetSelector {
             && !self.attempts.has_restarted
             && self.pool.is_outdated()
         {
-            return worker.pool(self.pool.name()).is_some();
+            return worker.current(&self.pool).is_some();
         }
 
         matches!(self.attempts.last_failure, Some(Reason::AgentGone | Reason::LinkFailed))
-            && worker.pool(self.pool.name()).is_some_and(|now| {
+            && worker.current(&self.pool).is_some_and(|now| {
                 now.awaits_agents() && !self.pool.awaits_agents() || now.targets.iter().any(is_new)
             })
     }

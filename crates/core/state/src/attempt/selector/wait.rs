@@ -143,7 +143,9 @@ impl TargetSelector {
             return Some(expected);
         }
 
-        if reason == Reason::NoTarget { self.expected_restart(last_failure) } else { None }
+        // The only container of a subset is not listed while it restarts.
+        let lacks_target = matches!(reason, Reason::NoTarget | Reason::NoMatchingTarget);
+        if lacks_target { self.expected_restart(last_failure) } else { None }
     }
 
     async fn wait<S: Future<Output = ()>>(
@@ -252,7 +254,7 @@ impl TargetSelector {
 
     /// Forgets the attempts so far, and takes the current version of the pool.
     fn start_over(&mut self, worker: &Worker, cause: Option<WaitCause>) -> WaitOutcome {
-        let Some(current) = worker.pool(self.pool.name()) else {
+        let Some(current) = worker.current(&self.pool) else {
             return WaitOutcome::Rejected(Reason::NoTarget);
         };
         // The pool's name may have passed to an unrelated container, whose route has the same name.

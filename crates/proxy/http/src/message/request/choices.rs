@@ -7,7 +7,7 @@ use evenkeel_cache::CacheDetail;
 use evenkeel_config::{Action, FinalDecision, Served, ServedKind};
 use evenkeel_http1::{Head, HeaderScratch, Method};
 use evenkeel_state::{AffinityKey, ListenerView, Pool, PoolRef, Worker};
-use evenkeel_types::{PoolName, Reason};
+use evenkeel_types::{PoolName, Reason, Subset};
 
 use super::Request;
 use crate::filters::{
@@ -16,6 +16,7 @@ use crate::filters::{
 };
 use crate::message::hashed_request::HashedRequest;
 use crate::message::route_input::{ReceivedInput, ReceivedRequest, host_of};
+use crate::sources::source::Source;
 
 /// It is the index of no pool of a split, so the request does not move to another one.
 const OUTSIDE_SPLIT: usize = usize::MAX - 1;
@@ -29,7 +30,7 @@ pub(crate) struct FilteredRequest<'a> {
 }
 
 impl FilteredRequest<'_> {
-    /// Returns the pool that replaces the route's action, if a filter has chosen one.
+    /// Returns the pool that replaces the route's action, if a filter has chosen a pool or a subset.
     pub(crate) fn apply(
         &mut self,
         chain: &FilterChain,
@@ -71,7 +72,30 @@ impl FilteredRequest<'_> {
             self.request.affinity_key =
                 self.affinity_key(pool, received, choices.hash_key.as_deref());
         }
-        Ok(pool)
+        if choices.subset.is_whole() {
+            Ok(pool)
+        } else {
+            self.narrow(pool.as_ref(), &choices.subset)
+        }
+    }
+
+    /// A subset of the `chosen` pool, or else of the route's. `None` if the route has no pool either.
+    fn narrow(
+        &mut self,
+        chosen: Option<&PoolRef>,
+        subset: &Subset,
+    ) -> Result<Option<PoolRef>, Reason> {
+        let pool = match (chosen, self.request.last_source(self.view)) {
+            (Some(pool), _) => pool.shared(),
+            (None, Source::Pool(pool)) => pool,
+            (None, _) => return Ok(None),
+        };
+
+        // Another pool of a split would not know of the subset.
+        self.request.pool_index = OUTSIDE_SPLIT;
+        let combined = pool.subset().map(|of_route| of_route.overridden_by(subset));
+        let narrowed = self.worker.subset(pool.name(), combined.as_ref().unwrap_or(subset));
+        narrowed.map(Some).ok_or(Reason::NoTarget)
     }
 
     /// `own_key` is that of a filter.

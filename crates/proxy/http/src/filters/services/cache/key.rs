@@ -9,7 +9,7 @@
 //! | Part of the context | Bytes |
 //! |---|---|
 //! | The route | The 64 bits of its [`RouteKey`](evenkeel_cache::RouteKey) |
-//! | The pool's name, the request target, and the CGI parameters | One text each |
+//! | The pool's name with its subset, the request target, and the CGI parameters | One text each |
 //! | Each field in the key, in the order of the request | Its name in lower case, `:`, and its value as a text |
 //! | Each pair of `Forwarded` that names no node | `forwarded:`, the number of its element in 32 bits, and a text |
 //! | TLS, credentials, and a cookie beside a `ttl` or a page for anonymous clients | One byte each, 1 or 0 |
@@ -99,7 +99,7 @@ impl CacheKey {
 
         key.bytes.extend_from_slice(&key.version.to_le_bytes());
         key.bytes.extend_from_slice(&policy.route_hash.to_le_bytes());
-        key.push(pool.name().as_str().as_bytes());
+        key.push(pool.cache_name().as_bytes());
         key.push(head.target().as_bytes());
         for part in cgi.into_iter().flat_map(CgiRequest::parts) {
             key.push(part);

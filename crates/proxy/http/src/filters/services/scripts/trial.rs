@@ -120,6 +120,9 @@ impl<'a> ScriptTrial<'a> {
         if let Some(choices) = self.scripted.state.take_choices() {
             self.lines
                 .extend(choices.pool.iter().map(|pool| line(true, format!("the pool is {pool}"))));
+            if !choices.subset.is_whole() {
+                self.lines.push(line(true, format!("the subset is {}", choices.subset)));
+            }
             let key = choices.hash_key.iter().map(|key| format!("the hash key is {}", quoted(key)));
             self.lines.extend(key.map(|text| line(true, text)));
             self.describe_log_fields(&choices.log_fields);
