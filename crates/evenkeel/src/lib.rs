@@ -64,8 +64,8 @@ pub mod extend {
     };
     pub use evenkeel_http_filters::FieldNameError;
     pub use evenkeel_http_filters::filter::{
-        AsyncFilter, AsyncRequest, Body, BodyTooLarge, Decision, EditError, Filter, HeaderName,
-        Headers, LocalResponse, Request, Response, Tls,
+        AsyncFilter, AsyncRequest, Body, BodyTooLarge, Decision, EditError, FailedAttempt, Filter,
+        HeaderName, Headers, LocalResponse, Observer, Request, RequestEnd, Response, Target, Tls,
     };
     pub use evenkeel_types::{LabelError, Labels, TargetAddr};
 }

@@ -9,6 +9,7 @@ mod faulty_extensions;
 mod filter_edits;
 mod helpers;
 mod keys;
+mod observers;
 mod policies;
 mod stopping;
 mod subsets;

@@ -3,8 +3,10 @@
 mod asynchronous;
 mod body;
 mod edits;
+mod observer;
 mod written_fields;
 
+use std::cell::RefCell;
 use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
@@ -16,6 +18,7 @@ pub use self::asynchronous::{
 };
 pub use self::body::{Body, BodyTooLarge, BoxError, Transform, TransformStep};
 pub use self::edits::{Choices, EditError, LocalResponse, RequestFacts, Tls};
+pub use self::observer::{FailedAttempt, FilterId, Observer, Observers, RequestEnd, Target};
 pub use self::written_fields::WrittenFields;
 use crate::{FieldNameError, HeaderRules};
 
@@ -27,6 +30,10 @@ use crate::{FieldNameError, HeaderRules};
 pub trait Filter: Send + Sync + 'static {
     /// Decides about a request.
     fn request(&self, request: &mut Request<'_>) -> Decision;
+
+    /// A request of its route has ended without a call of [`request`](Self::request): a guard, a limit or an
+    /// earlier filter has stopped it, or its client has left. An [`Observer`] learns of the end of the others.
+    fn skipped(&self, _end: &RequestEnd<'_>) {}
 }
 
 /// A filter's decision about a request.
@@ -133,7 +140,7 @@ impl Request<'_> {
     /// a target's response turns out to be broken and an error replaces it, and not at all if the
     /// client leaves first.
     pub fn on_response(&mut self, edit: impl Fn(&mut Response<'_>) + 'static) {
-        self.filtering.edits.push(Box::new(edit));
+        self.filtering.edits.push(ResponseEdit::Function(Box::new(edit)));
     }
 }
 
@@ -142,9 +149,15 @@ impl Request<'_> {
 pub struct Response<'a> {
     /// Its header fields.
     pub headers: Headers<'a>,
+    target: Option<&'a Target>,
 }
 
 impl Response<'_> {
+    /// The target that has sent it; `None` for a local response, or one from the cache.
+    pub fn target(&self) -> Option<&Target> {
+        self.target
+    }
+
     /// Such as 200.
     pub fn status(&self) -> u16 {
         self.headers.head.status()
@@ -157,15 +170,45 @@ pub struct FilterChainState {
     choices: Choices,
     edits: Vec<ResponseEdit>,
     transforms: Vec<SelectTransform>,
+    observers: Observers,
+    /// The filter that was called last, and how many have been called.
+    current: FilterId,
+    called: usize,
+    /// The target of the last response.
+    target: RefCell<Option<Target>>,
 }
 
-type ResponseEdit = Box<dyn Fn(&mut Response<'_>)>;
+enum ResponseEdit {
+    Function(Box<dyn Fn(&mut Response<'_>)>),
+    /// The hook of this filter's observer.
+    Observer(FilterId),
+}
+
 type SelectTransform = Box<dyn FnOnce(&mut Response<'_>) -> Option<Transform>>;
 
 impl FilterChainState {
     /// For a request that no filter has seen yet.
     pub fn new(facts: RequestFacts) -> Self {
-        Self { facts, choices: Choices::default(), edits: Vec::new(), transforms: Vec::new() }
+        Self {
+            facts,
+            choices: Choices::default(),
+            edits: Vec::new(),
+            transforms: Vec::new(),
+            observers: Observers::default(),
+            current: FilterId::default(),
+            called: 0,
+            target: RefCell::default(),
+        }
+    }
+
+    /// How many of the route's filters have been called.
+    pub fn called(&self) -> usize {
+        self.called
+    }
+
+    /// The observers that the filters have registered so far.
+    pub fn observers(&mut self) -> &mut Observers {
+        &mut self.observers
     }
 
     /// What the proxy knows of the request besides its head.
@@ -184,15 +227,27 @@ impl FilterChainState {
         &mut self.choices
     }
 
-    /// Applies the filters' response edits, in reverse order.
-    pub fn response(&self, head: &mut Head) {
-        let mut response = Response { headers: Headers::new(head) };
-        self.edits.iter().rev().for_each(|edit| edit(&mut response));
+    /// Applies the filters' response edits, in reverse order. `target` is called only if a filter has a hook.
+    pub fn response(&self, head: &mut Head, target: impl FnOnce() -> Option<Target>) {
+        if self.edits.is_empty() && self.transforms.is_empty() {
+            return;
+        }
+
+        self.target.replace(target());
+        let target = self.target.borrow();
+        let mut response = Response { headers: Headers::new(head), target: target.as_ref() };
+        for edit in self.edits.iter().rev() {
+            match edit {
+                ResponseEdit::Function(edit) => edit(&mut response),
+                ResponseEdit::Observer(filter) => self.observers.response(*filter, &mut response),
+            }
+        }
     }
 
     /// The transformations for the body of this response, in the order in which it passes them.
     pub fn response_transforms(&mut self, head: &mut Head) -> Vec<Transform> {
-        let mut response = Response { headers: Headers::new(head) };
+        let mut response =
+            Response { headers: Headers::new(head), target: self.target.get_mut().as_ref() };
         self.transforms.drain(..).rev().filter_map(|select| select(&mut response)).collect()
     }
 }

@@ -12,6 +12,7 @@ mod flight_recorder;
 mod forward;
 mod internal_redirect;
 mod next_route;
+mod observers;
 mod outcome;
 mod respond;
 mod response_scripts;

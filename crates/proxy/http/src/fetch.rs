@@ -36,10 +36,10 @@ use evenkeel_net::rt::{self, Either, Instant};
 use evenkeel_net::{Buffer, Direction, DrainSignal};
 use evenkeel_outcomes::Phase::{Client, Queue, Target};
 use evenkeel_state::{AdmittedConnection, AttemptFailure, CachedView, Lease, Pool, TargetSelector};
-use evenkeel_types::{AgentKind, ClientAddr, Reason, TargetId};
+use evenkeel_types::{ClientAddr, Reason, TargetId};
 
 pub(crate) use self::connect::PinnedUpstream;
-use self::hedging::{Hedge, RaceOutcome};
+use self::hedging::{Hedge, Race, RaceOutcome};
 use self::retry::Retry;
 use self::silent_target::{RetryOptions, continue_attempt};
 pub(crate) use self::subrequest::Subrequests;
@@ -306,9 +306,14 @@ impl Fetch<'_> {
         output: &mut FetchOutput,
     ) -> Result<(), FetchError> {
         let target = Arc::clone(lease.target());
-        match rt::either(self.attempt_target(selector, lease, output), target.went_down()).await {
+        let pool = lease.pool_ref().clone();
+        let first =
+            rt::either(self.attempt_target(selector, lease, output), target.went_down()).await;
+        match first {
             Either::Left(result) => result,
-            Either::Right(reason) => Err(FetchError::TargetDown(reason)),
+            Either::Right(reason) => {
+                Err(self.give_up(&pool, &target, FetchError::TargetDown(reason)))
+            }
         }
     }
 
@@ -334,7 +339,7 @@ impl Fetch<'_> {
                 Ok(Some(target)) => target,
                 Ok(None) => {
                     self.record_slow_connect(&lease);
-                    return Err(self.abort_error());
+                    return Err(self.give_up(lease.pool(), lease.target(), self.abort_error()));
                 }
                 Err(reason) => {
                     let failure = AttemptFailure::Dial;
@@ -400,11 +405,14 @@ impl Fetch<'_> {
             WaitClock::new(begun, limit),
         );
 
+        let clock;
         let result = if let Some(delay) = hedge_delay {
             // Boxed: large and rarely needed, so it must not enlarge the state of every request.
             let race =
                 race_with_hedge(&mut attempt, selector, admitted, &response_ctx, delay, limit);
-            match Box::pin(race).await {
+            let race = Box::pin(race).await;
+            clock = *attempt.clock();
+            match self.note_race(lease, race) {
                 RaceOutcome::First(result) => result,
                 RaceOutcome::Second(second, error) => {
                     hedging::record_lost_race(lease, error, begun);
@@ -424,10 +432,10 @@ impl Fetch<'_> {
                 let rest = continue_attempt(&mut attempt, selector, worker, &response_ctx, options);
                 result = Box::pin(rest).await;
             }
+            clock = *attempt.clock();
             result
         };
 
-        let clock = *attempt.clock();
         let (now, waited) = self.end_attempt(begun, &clock);
         let mut response = match result {
             Ok(response) => response,
@@ -445,14 +453,7 @@ impl Fetch<'_> {
             return Ok(AttemptOutcome::Retry(Retry::OtherTarget));
         }
         self.stats.may_be_read = true;
-        if response.status >= 500 && lease.target().agent_kind == AgentKind::Routes {
-            // Only one of the agent's services has failed.
-            lease.record_early_response(response.status, true);
-        } else {
-            let request = &self.request.outgoing;
-            retry::record_response(lease, request, &response, upload, &clock, now, waited);
-            self.attribute_response(lease, &response, upload, &clock);
-        }
+        self.record_head(lease, &response, upload, &clock, now, waited);
         if !target.reused {
             lease.set_protocol_error(None);
         }
@@ -589,7 +590,7 @@ async fn race_with_hedge(
     response_ctx: &ResponseContext,
     delay: Duration,
     limit: Option<Duration>,
-) -> RaceOutcome {
+) -> Race {
     let Attempt { shared, lease, timeouts, drain, request, .. } = *attempt;
     let hedge = Hedge {
         shared,

@@ -47,6 +47,7 @@ pub(crate) use self::services::choices::FilterChoices;
 pub(crate) use self::services::files::FileRequest;
 pub(crate) use self::services::firewall::PartialCheck;
 pub(crate) use self::services::internal_redirect::{RedirectingResponse, with_plain_slashes};
+pub(crate) use self::services::library::observed;
 pub(crate) use self::services::next_route::{EarlierRoutes, KeptRequest};
 pub(crate) use self::services::scripts::{
     BodyLength, EarlierScripts, Peer, ResponseScripts, ScriptTrial, Waiting, WholeBody,

@@ -194,6 +194,8 @@ pub struct ListenerView {
     pub bandwidth: Option<crate::access::bandwidth::TransferLimits>,
     /// Counts the offences of each client for `ban`.
     pub offences: Option<crate::access::limits::RateLimiter>,
+    /// It has a `ban` or custom filters, which need the end of each request. One test covers both.
+    pub has_end_hooks: bool,
     /// How many of the traces that begin here are reported; `None`: requests are not traced.
     pub tracing: Option<Percentage>,
     /// In the order of the configuration.

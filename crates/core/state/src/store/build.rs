@@ -171,7 +171,11 @@ fn build_listener(
         _ => Arc::default(),
     };
     let plans = config.routes().iter().zip(&*compiled.filters);
+    let of_routes = config.routes().iter().map(|route| &route.policies);
+    let has_custom_filters =
+        of_routes.chain([&http.policies]).any(|policies| !policies.filters.is_empty());
     ListenerView {
+        has_end_hooks: has_custom_filters || compiled.offences.is_some(),
         config: Arc::clone(config),
         http,
         mark: format!("_ek{:016x}", identity ^ hash_bytes(config.name.as_str().as_bytes())),

@@ -11,6 +11,7 @@ use std::time::Duration;
 use evenkeel_http1::Head;
 
 use super::body::{Body, BodyTooLarge, BoxError, Transform, TransformStep};
+use super::observer::{FilterId, RequestEnd, contain_panic};
 use super::{Decision, Filter, FilterChainState, Request, Response};
 
 /// The default of [`AsyncFilter::timeout`].
@@ -39,6 +40,9 @@ pub trait AsyncFilter: Send + Sync + 'static {
     fn timeout(&self) -> Duration {
         DEFAULT_TIMEOUT
     }
+
+    /// See [`Filter::skipped`].
+    fn skipped(&self, _end: &RequestEnd<'_>) {}
 }
 
 /// A [`Request`] with its body.
@@ -158,6 +162,9 @@ pub trait DynFilter: Send + Sync {
 
     /// See [`AsyncFilter::timeout`].
     fn call_timeout(&self) -> Duration;
+
+    /// Calls [`AsyncFilter::skipped`], and contains its panic.
+    fn call_skipped(&self, end: &RequestEnd<'_>);
 }
 
 impl<F: AsyncFilter> DynFilter for F {
@@ -167,6 +174,8 @@ impl<F: AsyncFilter> DynFilter for F {
         filtering: &'a mut FilterChainState,
         body: &'a BodyEdits,
     ) -> Pin<Box<dyn Future<Output = Result<Decision, BoxError>> + 'a>> {
+        filtering.current = FilterId::of(self);
+        filtering.called += 1;
         Box::pin(async move {
             let request = filtering.request(head);
             self.request(&mut AsyncRequest { request, body }).await
@@ -175,6 +184,10 @@ impl<F: AsyncFilter> DynFilter for F {
 
     fn call_timeout(&self) -> Duration {
         self.timeout()
+    }
+
+    fn call_skipped(&self, end: &RequestEnd<'_>) {
+        contain_panic(|| self.skipped(end));
     }
 }
 
@@ -185,6 +198,10 @@ pub struct SyncAdapter<F>(pub F);
 impl<F: Filter> AsyncFilter for SyncAdapter<F> {
     async fn request(&self, request: &mut AsyncRequest<'_>) -> Result<Decision, BoxError> {
         Ok(self.0.request(request))
+    }
+
+    fn skipped(&self, end: &RequestEnd<'_>) {
+        self.0.skipped(end);
     }
 }
 

@@ -412,7 +412,8 @@ mod tests {
             (200, 600, false),
         ] {
             let mut head = Head::from_text(format!("HTTP/1.1 {old} X\r\nx-a: 1\r\n\r\n"));
-            let result = Response { headers: Headers::new(&mut head) }.set_status(new);
+            let result =
+                Response { headers: Headers::new(&mut head), target: None }.set_status(new);
 
             assert_eq!(result.is_ok(), is_allowed, "{old} to {new}");
             assert_eq!(

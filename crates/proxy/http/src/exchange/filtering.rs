@@ -7,9 +7,9 @@ use super::{ConnectionNext, Exchange};
 use crate::fetch::Subrequests;
 use crate::filters::{
     EarlierRoutes, EarlierScripts, FilterChain, FilterChoices, Interrupt, PartialCheck, Phase,
-    RequestBody, ResponseBodyPlan, ResponseInfo, ResponseScripts, SuspendedRequest,
+    RequestBody, ResponseBodyPlan, ResponseInfo, ResponseScripts, SuspendedRequest, observed,
 };
-use crate::message::request::{Request, request_limits};
+use crate::message::request::{LoggedRequest, Request, request_limits};
 use crate::message::response::Response;
 use crate::sources::delivery::ResponseBody;
 use crate::sources::local;
@@ -58,6 +58,13 @@ impl<'a> Exchange<'a> {
             self.log_filter_fields(&[field]);
         }
         if let Some(chosen) = FilterChoices::take(&mut self.request.filter_state) {
+            // Only a request that is logged keeps its pool and its target.
+            if self.request.logged.is_none()
+                && observed::is_observed(&mut self.request.filter_state)
+            {
+                self.request.logged =
+                    Some(LoggedRequest::of_received(&chosen.received, &shared.buffers));
+            }
             self.log_filter_fields(&chosen.choices.log_fields);
             if resumed.is_ok() && chosen.choices.changes_forwarding() {
                 // Boxed: it is as large as a whole exchange, and few filters need it.

@@ -6,7 +6,8 @@ use tracing::warn;
 
 use super::{ConnectionNext, Exchange};
 use crate::downstream::client_stream::ClientVersion;
-use crate::filters::{FilterState, RedirectingResponse, with_plain_slashes};
+use crate::filters::observed::move_observers;
+use crate::filters::{RedirectingResponse, with_plain_slashes};
 use crate::log_budget::RecentWarnings;
 use crate::message::hand_over::HandOver;
 use crate::message::request::Request;
@@ -25,7 +26,7 @@ impl Exchange<'_> {
         // The download may take hours, and must occupy neither the target nor a permit of the first route.
         pool.discard(&self.request.outgoing, response).await;
         pool.release(&self.admitted.live);
-        self.request.filter_state = FilterState::default();
+        drop(self.take_filter_state());
         self.client.extras.set_spooled(None);
 
         let request = self.route_internally(head).await;
@@ -48,6 +49,7 @@ impl Exchange<'_> {
             .keep(&mut request.filter_state, &self.shared.state);
 
         let first = &mut *self.request;
+        move_observers(&mut first.filter_state, &mut request.filter_state, &self.shared.state);
         *first = Request {
             version: first.version,
             keep_alive: first.keep_alive && !first.upgrade && !first.framing.has_body(),

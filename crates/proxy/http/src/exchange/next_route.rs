@@ -13,6 +13,7 @@ use evenkeel_types::Reason;
 use super::{ConnectionNext, Exchange};
 use crate::body::transfer::Transfer;
 use crate::fetch::FetchOutput;
+use crate::filters::observed::move_observers;
 use crate::filters::{EarlierRoutes, KeptRequest, Phase, Stop};
 use crate::message::handed_over_headers::{Heads, keep_earlier_work};
 use crate::message::request::Request;
@@ -101,7 +102,7 @@ impl Exchange<'_> {
         kept: Box<KeptRequest>,
         first: Outcome,
     ) -> ConnectionNext {
-        let state = std::mem::take(&mut self.request.filter_state);
+        let state = self.take_filter_state();
         let earlier = EarlierRoutes::leave(state, kept.hand_over, self.shared);
 
         let Some(mut next) = self.read_again(&kept.head, Some(&kept.hand_over)).await else {
@@ -128,6 +129,7 @@ impl Exchange<'_> {
             self.client.extras.spooled().map(|spooled| spooled.length),
         );
         next.logged = self.request.logged.take();
+        move_observers(&mut self.request.filter_state, &mut next.filter_state, &self.shared.state);
         *self.request = next;
 
         // A target that has timed out must not use up the time of the next route.

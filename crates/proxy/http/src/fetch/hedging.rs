@@ -7,6 +7,7 @@
 use std::cell::Cell;
 use std::future::{Future, poll_fn};
 use std::pin::pin;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -14,7 +15,10 @@ use evenkeel_config::RequestTimeouts;
 use evenkeel_http1::Framing;
 use evenkeel_net::DrainSignal;
 use evenkeel_net::rt::{self, Either, Instant};
-use evenkeel_state::{AdmittedConnection, AttemptFailure, FetchKind, Lease, TargetSelector};
+use evenkeel_state::{
+    AdmittedConnection, AttemptFailure, FetchKind, Lease, Target, TargetSelector,
+};
+use evenkeel_types::Reason;
 
 use super::target_errors::record_timeout_latency;
 use super::task::FetchEntry;
@@ -54,6 +58,18 @@ impl Fetch<'_> {
         if is_safe && is_plain && is_first { lease.pool().live.hedge_after() } else { None }
     }
 
+    /// Notes the attempts that have failed while the other one went on. The `first` target's error is not
+    /// among them if it decides the race.
+    pub(super) fn note_race(&mut self, first: &Lease, race: Race) -> RaceOutcome {
+        if let RaceOutcome::Second(_, Some(AttemptError::Target { reason, .. })) = race.outcome {
+            self.note_failed_attempt(first.pool(), first.target(), reason);
+        }
+        if let Some((target, reason)) = &race.failed_hedge {
+            self.note_failed_attempt(first.pool(), target, *reason);
+        }
+        race.outcome
+    }
+
     /// Makes the response of a hedged request the result of the fetch.
     pub(super) fn accept_hedged(&mut self, second: LeasedResponse, output: &mut FetchOutput) {
         if let Some(upload) = output.upload.take() {
@@ -83,6 +99,13 @@ pub(super) struct Hedge<'h> {
     pub(super) limit: Option<Duration>,
 }
 
+/// The result of two concurrent attempts.
+pub(super) struct Race {
+    outcome: RaceOutcome,
+    /// The second target, if its attempt has failed.
+    failed_hedge: Option<(Arc<Target>, Reason)>,
+}
+
 /// Which attempt won the race.
 pub(super) enum RaceOutcome {
     /// The first target's response or error.
@@ -99,14 +122,15 @@ impl Hedge<'_> {
         self,
         selector: &mut TargetSelector,
         first: impl Future<Output = Result<Response, AttemptError>>,
-    ) -> RaceOutcome {
+    ) -> Race {
         let is_in_flight = Cell::new(false);
         let mut first = pin!(first);
         let mut second = pin!(self.send(selector, &is_in_flight));
         let mut error = None;
         let mut has_second = true;
+        let mut failed_hedge = None;
 
-        poll_fn(|cx| {
+        let outcome = poll_fn(|cx| {
             if error.is_none()
                 && let Poll::Ready(result) = first.as_mut().poll(cx)
             {
@@ -118,9 +142,10 @@ impl Hedge<'_> {
                 }
             }
 
-            if has_second && let Poll::Ready(leased) = second.as_mut().poll(cx) {
-                if let Some(leased) = leased {
-                    return Poll::Ready(RaceOutcome::Second(Box::new(leased), error));
+            if has_second && let Poll::Ready(result) = second.as_mut().poll(cx) {
+                match result {
+                    Ok(leased) => return Poll::Ready(RaceOutcome::Second(Box::new(leased), error)),
+                    Err(failure) => failed_hedge = failure,
                 }
                 has_second = false;
                 is_in_flight.set(false);
@@ -131,34 +156,39 @@ impl Hedge<'_> {
                 _ => Poll::Pending,
             }
         })
-        .await
+        .await;
+        Race { outcome, failed_hedge }
     }
 
-    /// Returns `None` if no second target is available, or if it fails or responds with 5xx.
+    /// The error names the second target if it fails or responds with 5xx, and is `None` if no such target
+    /// is available.
     async fn send(
         &self,
         selector: &mut TargetSelector,
         is_in_flight: &Cell<bool>,
-    ) -> Option<LeasedResponse> {
+    ) -> Result<LeasedResponse, Option<(Arc<Target>, Reason)>> {
         rt::sleep(self.delay).await;
         let now = Instant::now().into_std();
-        let lease = selector.try_hedge(&self.admitted.worker, self.first, now)?;
+        let lease = selector.try_hedge(&self.admitted.worker, self.first, now).ok_or(None)?;
         is_in_flight.set(true);
 
         // The client's connection shows the first target.
         let mut entry = FetchEntry::new(self.admitted, FetchKind::Hedge);
         entry.set_target(lease.id());
+        let target = Arc::clone(lease.target());
         match rt::either(self.attempt(lease), poll_fn(|cx| entry.poll_closed(cx))).await {
-            Either::Left(leased) => leased,
-            Either::Right(()) => None,
+            Either::Left(result) => result.map_err(|reason| Some((target, reason))),
+            Either::Right(()) => Err(None),
         }
     }
 
-    async fn attempt(&self, lease: Lease) -> Option<LeasedResponse> {
+    async fn attempt(&self, lease: Lease) -> Result<LeasedResponse, Reason> {
         let since = Instant::now();
         let limit = self.limit.map(|limit| limit.saturating_sub(self.delay));
         let connect_limit = limit.unwrap_or_else(|| self.timeouts.response());
-        let mut target = rt::timeout(connect_limit, self.connect(&lease)).await??;
+        let mut target = rt::timeout(connect_limit, self.connect(&lease))
+            .await
+            .ok_or(Reason::ConnectTimeout)??;
 
         let begun = Instant::now();
         let mut own = OwnRequester::new(self.shared);
@@ -187,7 +217,10 @@ impl Hedge<'_> {
                 }
                 record_timeout_latency(&lease, error, begun);
                 record_lost_race(&lease, Some(error), begun);
-                return None;
+                let (AttemptError::Target { reason, .. }
+                | AttemptError::Client(reason)
+                | AttemptError::ClientGone(reason)) = error;
+                return Err(reason);
             }
         };
 
@@ -200,19 +233,15 @@ impl Hedge<'_> {
         }
         response.target_keep_alive &= upload.is_done();
 
+        if response.status >= 500 {
+            return Err(Reason::TargetFailed);
+        }
         let reuse_check = ReuseCheck::Kernel;
-        (response.status < 500).then_some(LeasedResponse {
-            response,
-            target,
-            recv_buffer,
-            arrived,
-            reuse_check,
-            lease,
-        })
+        Ok(LeasedResponse { response, target, recv_buffer, arrived, reuse_check, lease })
     }
 
     /// Records a failure on the lease.
-    async fn connect(&self, lease: &Lease) -> Option<Upstream> {
+    async fn connect(&self, lease: &Lease) -> Result<Upstream, Reason> {
         let Self { shared, request, .. } = *self;
         shared.server_names.assign(lease, request.head);
 
@@ -229,8 +258,8 @@ impl Hedge<'_> {
         };
 
         match connector.try_get() {
-            Some(upstream) => Some(upstream),
-            None => connector.open(lease.destination()).await.map_err(|why| lease.failed(why)).ok(),
+            Some(upstream) => Ok(upstream),
+            None => connector.open(lease.destination()).await.inspect_err(|why| lease.failed(*why)),
         }
     }
 }

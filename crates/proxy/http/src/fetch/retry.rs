@@ -34,12 +34,19 @@ impl Fetch<'_> {
         lease: &Lease,
         error: AttemptError,
     ) -> Result<Retry, FetchError> {
+        let (pool, target) = (lease.pool(), lease.target());
         let (reason, failure, is_unread) = match error {
-            AttemptError::Client(reason) => return Err(FetchError::Failed(reason)),
+            AttemptError::Client(reason) => {
+                return Err(self.give_up(pool, target, FetchError::Failed(reason)));
+            }
             AttemptError::ClientGone(reason) => return Err(FetchError::ClientGone(reason)),
             // The target knows the client's deadline, and may give up before our timer fires.
             AttemptError::Target { .. } if self.requester.is_past_deadline() => {
-                return Err(FetchError::Failed(Reason::DeadlineExceeded));
+                return Err(self.give_up(
+                    pool,
+                    target,
+                    FetchError::Failed(Reason::DeadlineExceeded),
+                ));
             }
             AttemptError::Target { reason, failure, is_unread } => (reason, failure, is_unread),
         };
@@ -126,9 +133,29 @@ impl Fetch<'_> {
         self.purpose == Purpose::Subrequest || self.request.method.is_idempotent()
     }
 
+    /// Records the head of a target's response, which has arrived at `now`.
+    #[inline]
+    pub(super) fn record_head(
+        &self,
+        lease: &Lease,
+        response: &Response,
+        upload: &Transfer,
+        clock: &WaitClock,
+        now: Instant,
+        waited: Duration,
+    ) {
+        if response.status >= 500 && lease.target().agent_kind == AgentKind::Routes {
+            // Only one of the agent's services has failed.
+            lease.record_early_response(response.status, true);
+        } else {
+            record_response(lease, &self.request.outgoing, response, upload, clock, now, waited);
+            self.attribute_response(lease, response, upload, clock);
+        }
+    }
+
     /// Lets the pool's record decide whose fault an error is.
     #[inline]
-    pub(super) fn attribute_response(
+    fn attribute_response(
         &self,
         lease: &Lease,
         response: &Response,
@@ -177,7 +204,7 @@ impl Fetch<'_> {
 
 /// Records a response head that arrived at `now`.
 #[inline]
-pub(super) fn record_response(
+fn record_response(
     lease: &Lease,
     request: &Head,
     response: &Response,

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use evenkeel_net::rt::Instant;
 use evenkeel_net::{Buffer, Stream};
-use evenkeel_state::{AttemptFailure, ErrorDetail, FailedAttempt, Lease};
+use evenkeel_state::{AttemptFailure, ErrorDetail, FailedAttempt, Lease, Pool, Target};
 use evenkeel_types::Reason;
 
-use super::Fetch;
+use super::{Fetch, FetchError};
+use crate::filters::observed::report_failed_attempt;
 use crate::message::response::ResponseContext;
 use crate::upstream::attempt::AttemptError;
 use crate::upstream::bad_response::record_head_error;
@@ -49,11 +50,33 @@ impl Fetch<'_> {
         if reason.is_dial_failure() {
             self.stats.detail = lease.target().live.error();
         }
-        self.stats.failed_attempts.push(FailedAttempt {
-            target: lease.id(),
-            reason,
-            after: self.started.elapsed(),
-        });
+        self.note_failed_attempt(lease.pool(), lease.target(), reason);
+    }
+
+    /// Ends the fetch during an attempt. For observers that attempt has failed, unless the client is the cause.
+    #[cold]
+    pub(super) fn give_up(
+        &mut self,
+        pool: &Pool,
+        target: &Target,
+        error: FetchError,
+    ) -> FetchError {
+        if let FetchError::TargetDown(reason)
+        | FetchError::Failed(reason @ (Reason::RequestTimeout | Reason::DeadlineExceeded)) =
+            error
+        {
+            let elapsed = self.started.elapsed();
+            report_failed_attempt(&mut self.request.filter_state, pool, target, reason, elapsed);
+        }
+        error
+    }
+
+    /// Adds an attempt to the request's record, and tells its observers.
+    #[cold]
+    pub(super) fn note_failed_attempt(&mut self, pool: &Pool, target: &Target, reason: Reason) {
+        let after = self.started.elapsed();
+        self.stats.failed_attempts.push(FailedAttempt { target: target.id, reason, after });
+        report_failed_attempt(&mut self.request.filter_state, pool, target, reason, after);
     }
 
     /// Records a failed attempt's TLS, HTTP or connect error on its target.

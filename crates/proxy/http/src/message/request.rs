@@ -20,7 +20,7 @@ use evenkeel_http1::{
     FieldKind, Framing, Head, HeadLimits, HeaderScratch, Method, ParseProgress, ParseStatus,
     RequestHead, Version, parse_request,
 };
-use evenkeel_net::{Buffer, Pooled};
+use evenkeel_net::{Buffer, BufferPool, Pooled};
 use evenkeel_state::{AffinityKey, Pool, SplitDraw};
 use evenkeel_tunnel_transport::websocket::{self, AcceptKey};
 use evenkeel_types::Reason;
@@ -31,6 +31,7 @@ use crate::failpoint;
 use crate::filters::{FilterChain, FilterState, KeptRequest, Phase, RequestContext};
 use crate::message::grpc::GrpcCall;
 use crate::message::request_context::{ParseContext, RequestClient, RouteMatch, prefers_html};
+use crate::message::route_input::ReceivedRequest;
 use crate::telemetry::trace::{self, Trace};
 
 /// A parsed request. It owns its data, because the bytes it was parsed from have been consumed.
@@ -77,7 +78,7 @@ pub(crate) struct Request {
     pub(crate) is_replayable: bool,
     /// The request's trace, if tracing or the access log needs it.
     pub(crate) trace: Option<Trace>,
-    /// Set if the access log is on or the request is reported as a span.
+    /// Set if the access log is on, the request is reported as a span, or a filter observes it.
     pub(crate) logged: Option<LoggedRequest>,
 }
 
@@ -130,6 +131,25 @@ pub(crate) struct LoggedRequest {
 }
 
 impl LoggedRequest {
+    /// Without any header, for a request that was not logged when it arrived.
+    pub(crate) fn of_received(received: &ReceivedRequest, buffers: &BufferPool) -> Self {
+        let head = &received.head;
+        let mut bytes = buffers.byte_vec();
+        bytes.extend_from_slice(head.method().as_bytes());
+        let method_end = bytes.len();
+        bytes.extend_from_slice(head.get("host").unwrap_or_default());
+        let host_end = bytes.len();
+
+        bytes.extend_from_slice(head.target().as_bytes());
+        if !received.query.is_empty() {
+            bytes.push(b'?');
+            bytes.extend_from_slice(&received.query);
+        }
+        let target_end = bytes.len();
+        let (fields, span_fields) = Default::default();
+        Self { bytes, method_end, host_end, target_end, fields, headers: None, span_fields }
+    }
+
     pub(crate) fn method(&self) -> &[u8] {
         &self.bytes[..self.method_end]
     }

@@ -52,7 +52,7 @@ impl evenkeel_route::Request for RouteInput<'_> {
 pub(crate) struct ReceivedRequest {
     /// Its target is the path as it would be forwarded, without the query.
     pub(crate) head: Pooled<Head>,
-    query: Pooled<Vec<u8>>,
+    pub(crate) query: Pooled<Vec<u8>>,
     client: Option<IpAddr>,
     random: u32,
 }

@@ -20,7 +20,7 @@ use crate::telemetry::{span, tail};
 impl Drop for Exchange<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            return;
+            return self.report_end_to_filters(Reason::Internal);
         }
         let reason = self.stats.reason.unwrap_or_else(|| self.admitted.reason());
         self.record(reason);
@@ -34,9 +34,12 @@ impl Drop for Exchange<'_> {
                 report_to_watchers(self, reason);
             }
             self.admitted.counters().request_ends.count(reason);
-            if self.view.offences.is_some() {
-                count_offence(self, reason);
+            if self.view.has_end_hooks {
+                run_end_hooks(self, reason);
             }
+        } else {
+            // Its observers cannot move with it.
+            self.report_end_to_filters(reason);
         }
         span::report(self, reason);
         self.admitted.counters().count_response(self.stats.status);
@@ -44,6 +47,14 @@ impl Drop for Exchange<'_> {
         count_for_route(self);
         self.admitted.count_bytes(self.client.transport.received(), self.client.transport.sent());
     }
+}
+
+#[inline(never)]
+fn run_end_hooks(exchange: &mut Exchange<'_>, reason: Reason) {
+    if exchange.view.offences.is_some() {
+        count_offence(exchange, reason);
+    }
+    exchange.report_end_to_filters(reason);
 }
 
 fn count_offence(exchange: &Exchange<'_>, reason: Reason) {

@@ -21,6 +21,7 @@ use crate::cache::fill::{Fetched, Fill};
 use crate::exchange::Exchange;
 use crate::fetch::task::{FetchEntry, FetchTask};
 use crate::fetch::{Fetch, FetchError, Purpose};
+use crate::filters::observed::report_failed_attempt;
 use crate::telemetry::request_stats::RequestStats;
 use crate::type_map::PerWorker;
 
@@ -84,6 +85,15 @@ impl Exchange<'_> {
             return None;
         };
 
+        // The fetch had a copy of the request, without its observers.
+        for failed in &stats.failed_attempts {
+            let current =
+                || self.admitted.worker.current(query.pool)?.target(failed.target).cloned();
+            if let Some(target) = query.pool.target(failed.target).cloned().or_else(current) {
+                let state = &mut self.request.filter_state;
+                report_failed_attempt(state, query.pool, &target, failed.reason, failed.after);
+            }
+        }
         self.stats.add_fetch(stats);
         fetched
     }

@@ -1,5 +1,7 @@
 //! `filters`: the filters of the embedding application.
 
+pub(crate) mod observed;
+
 use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll, ready};
@@ -22,6 +24,7 @@ use crate::filters::{
     SuspendedRequest,
 };
 use crate::message::response::Response;
+use crate::sources::origin::Origin;
 use crate::upstream::subrequest::SubrequestResponse;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
@@ -45,11 +48,9 @@ struct RequestTransforms(Vec<Transform>);
 
 impl LibraryFilters {
     /// Passes the request to each filter in turn, until one responds or fails.
-    async fn run(
-        &self,
-        request: &mut SuspendedRequest<'_>,
-        state: &mut FilterChainState,
-    ) -> Result<(), Interrupt> {
+    async fn run(&self, request: &mut SuspendedRequest<'_>) -> Result<(), Interrupt> {
+        let state: &mut FilterChainState =
+            request.state.get_mut().ok_or(Interrupt::Reject(Reason::Internal))?;
         let edits = BodyEdits::new(request.body.exists());
         for filter in &self.filters {
             let call = filter.call(request.head, state, &edits);
@@ -188,9 +189,11 @@ impl Filter for LibraryFilters {
                 *state.choices() = of_scripts;
             }
 
-            let result = self.run(request, &mut state).await;
+            *state.observers() = request.state.take().unwrap_or_default();
+
+            // This future may be dropped or may panic, and the observers must outlive it.
             request.state.insert(&request.shared.state, state);
-            result
+            self.run(request).await
         })
     }
 
@@ -205,10 +208,12 @@ impl Filter for LibraryFilters {
         !name.is("content-digest")
     }
 
-    fn response_head(&self, head: &mut Head, _: ResponseInfo<'_>, state: &FilterState) {
-        if let Some(state) = state.get::<FilterChainState>() {
-            state.response(head);
-        }
+    fn response_head(&self, head: &mut Head, info: ResponseInfo<'_>, state: &FilterState) {
+        let Some(state) = state.get::<FilterChainState>() else { return };
+        state.response(head, || match info.origin {
+            Origin::Target(target) => Some(observed::describe(target)),
+            Origin::Store(_) | Origin::File | Origin::Evenkeel(_) => None,
+        });
     }
 
     fn response_body(&self, body: &mut ResponseBodyPlan<'_>, state: &mut FilterState) {
