@@ -15,6 +15,8 @@ use std::process::Command;
 use std::sync::LazyLock;
 use std::time::SystemTime;
 
+use serde_json::Value;
+
 const WORKSPACE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
 
 /// The path of the `evenkeel` binary, built from the current sources. `EVENKEEL_BINARY` selects
@@ -42,22 +44,59 @@ pub fn sdk_example(name: &str) -> String {
     build(&format!("examples/{name}"), &["--example", name])
 }
 
+/// Compiles a program outside the workspace, which can name no crate but `evenkeel`, and returns its path.
+///
+/// Cargo would compile all dependencies again for a new package, so this links those of [`binary`] instead.
+/// `.ci/from-git` builds such a package.
+pub fn compile_with_library(source: &Path) -> PathBuf {
+    let built = cargo_build(&["--bin", "evenkeel", "--message-format=json"])
+        .output()
+        .expect("cargo starts");
+    assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
+
+    let program = source.with_extension("");
+    let mut rustc = Command::new(Path::new(env!("CARGO")).with_file_name("rustc"));
+    rustc.arg(source).args(["--edition=2024", "-Dwarnings", "-o"]).arg(&program);
+    for message in serde_json::Deserializer::from_slice(&built.stdout).into_iter::<Value>() {
+        let message = message.expect("a message of cargo");
+        let paths =
+            |key: &str| message[key].as_array().into_iter().flatten().filter_map(Value::as_str);
+
+        rustc.args(paths("linked_paths").map(|path| format!("-L{path}")));
+        for file in paths("filenames").map(Path::new) {
+            rustc.args(file.parent().map(|folder| format!("-Ldependency={}", folder.display())));
+            if message["target"]["name"] == "evenkeel" && message["target"]["kind"][0] == "lib" {
+                rustc.arg(format!("--extern=evenkeel={}", file.display()));
+            }
+        }
+    }
+
+    let compiled = rustc.output().expect("rustc starts");
+    assert!(compiled.status.success(), "{}", String::from_utf8_lossy(&compiled.stderr));
+    program
+}
+
 /// Runs `cargo build` with these arguments unless `program`, a path in the profile's output folder,
 /// is up to date.
 fn build(program: &str, arguments: &[&str]) -> String {
-    let profile_dir = profile_dir();
-    let path = profile_dir.join(program);
+    let path = profile_dir().join(program);
     if modified(&path) < newest_source(&Path::new(WORKSPACE).join("crates")) {
-        let mut cargo = Command::new(env!("CARGO"));
-        // With the whole workspace selected, the libraries are those that the tests were built with.
-        cargo.current_dir(WORKSPACE).args(["build", "--quiet", "--workspace"]).args(arguments);
-        cargo.arg("--target-dir").arg(profile_dir.parent().expect("a target folder"));
-        if let Some(profile) = profile_dir.file_name().filter(|name| *name != "debug") {
-            cargo.arg("--profile").arg(profile);
-        }
+        let mut cargo = cargo_build(arguments);
         assert!(cargo.status().expect("cargo starts").success(), "{cargo:?} failed");
     }
     path.display().to_string()
+}
+
+fn cargo_build(arguments: &[&str]) -> Command {
+    let profile_dir = profile_dir();
+    let mut cargo = Command::new(env!("CARGO"));
+    // With the whole workspace selected, the libraries are those that the tests were built with.
+    cargo.current_dir(WORKSPACE).args(["build", "--quiet", "--workspace"]).args(arguments);
+    cargo.arg("--target-dir").arg(profile_dir.parent().expect("a target folder"));
+    if let Some(profile) = profile_dir.file_name().filter(|name| *name != "debug") {
+        cargo.arg("--profile").arg(profile);
+    }
+    cargo
 }
 
 /// `target/debug` for a test executable in `target/debug/build/PACKAGE/HASH/out`.

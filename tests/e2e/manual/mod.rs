@@ -1,5 +1,6 @@
 //! End to end: the longer walks through the manual. `tests/smoke` checks its other pages.
 
+mod library;
 mod together;
 mod tutorial;
 

@@ -66,8 +66,9 @@ fn every_toml_block_passes_check() {
     let mut failures = Vec::new();
     for page in pages {
         let markdown = fs::read_to_string(&page).unwrap();
-        // The references may show fragments.
-        if markdown.contains(GENERATED_MARKER) {
+        // The references may show fragments. The library's example has a program of its own, and
+        // `tests/e2e/manual/library.rs` checks the file with that.
+        if markdown.contains(GENERATED_MARKER) || page.ends_with("guides/library.md") {
             continue;
         }
         for block in code_blocks(&markdown).iter().filter(|block| block.language == "toml") {
