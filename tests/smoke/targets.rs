@@ -22,6 +22,21 @@ fn requests_are_balanced_over_the_targets() {
 }
 
 #[test]
+fn a_request_wakes_an_application_that_sleeps() {
+    let mut origin = Origin::start("a");
+    origin.kill();
+    let dir = TempDir::new();
+    let sleep = dir.expand("sleep = { start = ['touch', '{dir}/started'], stop = 'true' }");
+    let proxy = start(Config::http().target(&origin).pool(sleep));
+
+    let mut client = Client::connect(proxy.web());
+    client.send_request("POST", "first", b"x");
+    wait_until("the start", WAIT_TIMEOUT, || dir.path().join("started").exists());
+    origin.restart();
+    assert_eq!(client.response("POST").origin(), "a");
+}
+
+#[test]
 fn a_refused_request_is_retried_on_another_target() {
     let closed = reserve_port();
     let origin = Origin::start("a");

@@ -19,8 +19,8 @@ use std::io;
 
 use clap::builder::styling::{AnsiColor, Style};
 use evenkeel_admin_api::{
-    Ban, Certificate, Client, Connection, Listener, ListenerTls, Pool, Target, TargetState,
-    VirtualRouter,
+    Ban, Certificate, Client, Connection, Listener, ListenerTls, Pool, SleepStatus, Target,
+    TargetState, VirtualRouter,
 };
 
 use crate::color;
@@ -111,7 +111,7 @@ fn why(target: &Target) -> String {
 
 fn style_of(state: TargetState) -> Style {
     match state {
-        TargetState::Up => PLAIN,
+        TargetState::Up | TargetState::Asleep => PLAIN,
         TargetState::Unknown | TargetState::Draining | TargetState::Disabled => WARNING,
         TargetState::Failing
         | TargetState::Down
@@ -127,7 +127,9 @@ pub(crate) fn pools(pools: &[Pool], table_style: TableStyle) -> String {
     let columns: Columns<Pool, _> = [
         (text("POOL"), |pool| pool.name.clone()),
         (text("ALGORITHM").drop_order(5), |pool| pool.algorithm.clone()),
-        (number("AVAILABLE"), |pool| pool.available.to_string()),
+        (number("AVAILABLE"), |pool| {
+            sleep_word(pool).map_or_else(|| pool.available.to_string(), str::to_owned)
+        }),
         (number("TARGETS"), |pool| pool.targets.to_string()),
         (number("IN-FLIGHT"), |pool| count(pool.in_flight)),
         (number("WAITING").drop_order(4), |pool| count(pool.waiting)),
@@ -135,7 +137,10 @@ pub(crate) fn pools(pools: &[Pool], table_style: TableStyle) -> String {
         (text("CHECK").drop_order(3), |pool| or_dash(pool.check.as_deref())),
         (text("EMERGENCY").drop_order(1), |pool| or_dash(pool.emergency.as_deref())),
     ];
-    let style = |pool: &Pool| if pool.available == 0 && pool.targets > 0 { BAD } else { PLAIN };
+    let style = |pool: &Pool| {
+        let is_lost = pool.available == 0 && pool.targets > 0 && sleep_word(pool).is_none();
+        if is_lost { BAD } else { PLAIN }
+    };
     let mut table = render(table_style, columns, pools, style);
     for pool in pools.iter().filter(|pool| pool.draining || pool.maintenance || pool.paused) {
         table.push_str(&table_style.wrapped(&pool_state(pool)));
@@ -145,6 +150,14 @@ pub(crate) fn pools(pools: &[Pool], table_style: TableStyle) -> String {
         table.push_str(&table_style.wrapped(&note));
     }
     table
+}
+
+/// What a pool's application is doing, if it is meant not to serve now.
+fn sleep_word(pool: &Pool) -> Option<&'static str> {
+    match pool.sleep? {
+        SleepStatus::Awake | SleepStatus::Failed => None,
+        status => Some(status.as_str()),
+    }
 }
 
 /// A pool's admin state, as a sentence.

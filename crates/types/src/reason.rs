@@ -171,6 +171,8 @@ reasons! {
     QueueShed "queue-shed" [503] "The pool is full, and its fair queue serves other clients first, because this one is new or has used much of its time.";
     Challenged "challenged" [503] "The client has no pass. A browser earns one by solving the puzzle on this page.";
     ChallengeSolved "challenge-solved" [500] "The client has solved the puzzle of a challenge, and has got its pass.";
+    Asleep "asleep" [200] "The application sleeps until a request needs it.";
+    Waking "waking" [503] "The application was asleep, and is starting.";
     AgentRefused "agent-refused" [401] "The agent's token is missing or wrong.";
     TooManyTunnels "too-many-tunnels" [409] "The agent, or its address, has reached the limit on tunnels to this process.";
     EndpointDenied "endpoint-denied" [401] "The token, its tenant or the client certificate does not permit this endpoint.";
@@ -202,6 +204,7 @@ reasons! {
     BreakerOpen "breaker-open" [503] "The circuit breakers of all available targets are open.";
     Maintenance "maintenance" [503] "The site or its pool is closed for maintenance.";
     Paused "paused" [503] "The pool was paused for longer than a request may wait.";
+    StartFailed "start-failed" [503] "The application was asleep, and has failed to start.";
     QueueFull "queue-full" [503] "All targets are at their limits, and the queue is full.";
     QueueTimeout "queue-timeout" [503] "No target became free within queue_timeout.";
     ConnectRefused "connect-refused" [503] "The target refused the connection.";
@@ -262,6 +265,7 @@ reasons! {
 
     // Changes of target status.
     ProbeSucceeded "probe-succeeded" [500] "Enough consecutive probes succeeded.";
+    Awake "awake" [500] "The target's application has started.";
     Served "served" [500] "The target served a client for the first time.";
     ProbeRefused "probe-refused" [500] "Probes found the port closed.";
     ProbeTimeout "probe-timeout" [500] "Probes got no response in time.";
@@ -400,6 +404,8 @@ impl Reason {
                 | Self::ScriptResponded
                 | Self::LoginResponded
                 | Self::ChallengeSolved
+                | Self::Asleep
+                | Self::Waking
                 | Self::RouteResponse
                 | Self::NodeJoined
                 | Self::NodeLeft

@@ -351,6 +351,7 @@ impl AgentListener {
                 || pool.config.emergency.is_some()
                 || pool.admin_state.maintenance
                 || pool.available() > 0
+                || pool.sleep.is_some()
                 || statuses.any(|it| {
                     matches!(
                         it,

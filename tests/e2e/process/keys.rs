@@ -373,7 +373,7 @@ fn needs_own_fixture(key: &str) -> bool {
         ban ban_on bandwidth rate_limit.shared rate_limit.max_delay skip_guards serve_guarded snippets scripts filters query_string \
         files.search files.serve_php_source route.site route.issuer route.login route.firewall route.challenge route.maintenance route.php route.fastcgi \
         route.next_route handed_over route.buffer route.accel_redirect route.internal route.cache discover.kubernetes discover.custom \
-        pool.NAME.max_connection_age keep_port agent.ports consecutive_5xx drain_status agent_check affinity.learn \
+        pool.NAME.max_connection_age keep_port sleep agent.ports consecutive_5xx drain_status agent_check affinity.learn \
         route.subset targets.labels";
 
     matches!(key, "history" | "store_bans")

@@ -14,4 +14,5 @@ mod drain;
 mod drain_completion;
 mod maintenance;
 mod preference;
+mod sleep;
 mod subsets;

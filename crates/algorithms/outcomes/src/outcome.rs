@@ -64,7 +64,7 @@ impl Outcome {
             // The client has stopped reading its response.
             (Reason::WriteTimeout, 1..400) => OutcomeClass::Succeeded,
             (Reason::BackendInvalid, _) => OutcomeClass::Failed,
-            (Reason::ChallengeSolved, _) => OutcomeClass::Unknown,
+            (Reason::ChallengeSolved | Reason::Asleep | Reason::Waking, _) => OutcomeClass::Unknown,
             (reason, _) if reason.is_shed() => OutcomeClass::Rejected,
             (reason, _) if reason.is_failure() => OutcomeClass::Failed,
             (reason, _) if reason.is_error() && reason.status() == 503 => OutcomeClass::Failed,

@@ -39,7 +39,7 @@ impl Experience {
         Some(match (outcome.class(), outcome.reason) {
             (Class::Succeeded, _) | (Class::Unknown, Reason::RouteResponse) => Self::Served,
             // No target has seen the request.
-            (_, Reason::ChallengeSolved) => return None,
+            (_, Reason::ChallengeSolved | Reason::Asleep | Reason::Waking) => return None,
             (Class::Unknown, _) => Self::Inconclusive,
             // The operator has ordered the maintenance, and the client has chosen its deadline.
             (_, Reason::Maintenance | Reason::DeadlineExceeded) => return None,

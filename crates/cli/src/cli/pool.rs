@@ -13,6 +13,7 @@ Examples:
   evenkeel pool enable app
   evenkeel pool pause app --max-wait 1m
   evenkeel pool resume app
+  evenkeel pool wake app
 
 A drain or a pause outlasts a restart. Targets keep their own states.";
 
@@ -67,6 +68,9 @@ pub(crate) enum PoolCommand {
         #[arg(long, value_name = "TIME", value_parser = values::milliseconds)]
         timeout: Option<u32>,
     },
+    /// Start an application that sleeps, and wait until it is ready
+    #[command(after_help = POOL_EXAMPLES)]
+    Wake(PoolArgs),
 }
 
 #[derive(Debug, Subcommand)]

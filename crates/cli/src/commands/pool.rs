@@ -3,6 +3,7 @@
 pub(crate) mod deploy;
 mod old_targets;
 mod pause;
+mod wake;
 
 use std::io::IsTerminal;
 
@@ -21,12 +22,14 @@ pub(crate) fn run(global: &GlobalArgs, command: &PoolCommand) -> Result<Exit, Cl
     let client = &mut ApiClient::new(global)?;
     let (PoolCommand::Drain { place, .. }
     | PoolCommand::Enable(place)
+    | PoolCommand::Wake(place)
     | PoolCommand::Pause { place, .. }
     | PoolCommand::Resume { place, .. }) = command;
     let name = resolve(client, &place.pool)?;
 
     match command {
         PoolCommand::Drain { .. } | PoolCommand::Enable(_) => {}
+        PoolCommand::Wake(_) => return wake::wake(client, &name),
         PoolCommand::Pause { max_wait, drain_timeout, .. } => {
             return pause::pause(client, &name, *max_wait, *drain_timeout);
         }

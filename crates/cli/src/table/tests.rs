@@ -177,6 +177,7 @@ fn an_empty_table_is_its_headings() {
 fn pools_and_listeners_show_what_is_not_there_as_a_dash() {
     let pool = Pool {
         paused: false,
+        sleep: None,
         deployed: false,
         name: "app".into(),
         algorithm: "round-robin".into(),

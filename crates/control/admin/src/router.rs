@@ -146,6 +146,7 @@ api_routes! {
     "/api/v1/pools/{pool}/deployment" => get(deployments::show), post(deployments::start), patch(deployments::edit), delete(deployments::cancel);
     "/api/v1/pools/{pool}/pause" => post(deployments::pause);
     "/api/v1/pools/{pool}/resume" => post(deployments::resume);
+    "/api/v1/pools/{pool}/wake" => post(pool_changes::sleep::wake);
     "/api/v1/pools/{pool}/origin" => get(target_origin::show);
     "/api/v1/pools/{pool}/targets" => get(targets::pool_targets), post(target_changes::add);
     "/api/v1/pools/{pool}/targets/{target}" => get(listing::target), patch(target_changes::edit), delete(target_changes::remove);

@@ -324,7 +324,8 @@ impl Deployer {
         let readiness = Readiness::start(&self.context, pool.name(), addresses, &checks);
 
         let mut probes = Vec::new();
-        while count > 0 && Instant::now() < deadline && !host.is_stopping() {
+        // The held clients will wake an application that sleeps.
+        while count > 0 && !pool.is_asleep() && Instant::now() < deadline && !host.is_stopping() {
             sleep(POLL_INTERVAL).await;
             probes = readiness.failures();
             if probes.len() < count {

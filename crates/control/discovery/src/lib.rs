@@ -19,4 +19,7 @@ pub use dns::target_names::target_names;
 pub use dns::transport::exchange_tcp;
 pub use dns::watcher::{DnsWatcher, MAX_LOOKUPS};
 pub use sources::file::read_target_file;
-pub use sources::{DiscoveryPaths, DiscoverySources, DockerRoutes, NameResolver, RemoteService};
+pub use sources::{
+    ContainerCommand, ContainerError, DiscoveryPaths, DiscoverySources, DockerRoutes, NameResolver,
+    RemoteService, command_container,
+};

@@ -30,7 +30,7 @@ use evenkeel_net::WorkerDialer;
 use evenkeel_state::Registry;
 use evenkeel_types::SplitMix64;
 
-pub use checks::exec::{ProgramError, run_program};
+pub use checks::exec::{ProgramError, run_program, run_program_within};
 pub use on_demand::{ProbeFailure, probe_now, probe_traffic_port};
 pub use passive::SAMPLE_INTERVAL;
 pub use scheduler::{MAX_PROBES, RECOVERY_INTERVAL};

@@ -136,7 +136,7 @@ impl TargetProbeSpec {
         // Probes continue during maintenance, so that health is known when it ends.
         let is_past = matches!(target.status(), TargetStatus::Disabled | TargetStatus::Leaving)
             && !target.is_in_maintenance();
-        if target.emergency || is_past {
+        if target.emergency || is_past || (pool.is_asleep() && !target.is_staged()) {
             return None;
         }
         Self::with_checks(pool, target, health)

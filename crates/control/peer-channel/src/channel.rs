@@ -39,7 +39,7 @@ pub enum Topic {
     Purges = 5,
     /// Which notifications have been sent.
     Notifications = 6,
-    /// The primaries in use, the generated secret, and the virtual addresses that a node has.
+    /// The primaries in use, the generated secret, a node's virtual addresses, and the applications that it keeps awake.
     Choices = 7,
 }
 

@@ -1,6 +1,7 @@
 //! Nodes agree on the primary of each pool and on the generated secret, so that a failover between
 //! them changes neither. Each node sends its choices whenever they change, and adopts those that prevail.
-//! The same messages list the virtual addresses that a node has; see `virtual_addresses`.
+//! The same messages list the virtual addresses that a node has; see `virtual_addresses`. They also
+//! have the phases of the applications that sleep, so that none is stopped while another node uses it.
 
 mod virtual_addresses;
 
@@ -10,8 +11,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_net::task::spawn_in;
-use evenkeel_peer_channel::{PeerChannel, PeerStream, Topic};
-use evenkeel_state::{GeneratedSecret, PrimaryChoice, Registry, unix_time, uptime};
+use evenkeel_peer_channel::{PeerChannel, PeerId, PeerStream, Topic};
+use evenkeel_state::{
+    GeneratedSecret, OtherNodes, PrimaryChoice, Registry, SleepPhase, unix_time, uptime,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -28,6 +31,8 @@ struct Choices {
     /// By the name of the pool.
     primaries: BTreeMap<String, PrimaryChoice>,
     virtual_addresses: BTreeSet<IpAddr>,
+    /// By the name of the pool.
+    sleep_phases: Arc<BTreeMap<String, SleepPhase>>,
 }
 
 /// Clocks differ, so the times of primaries travel as ages in seconds. The time of the secret only
@@ -39,6 +44,10 @@ struct Message {
     secret_created: i64,
     primaries: BTreeMap<String, Primary>,
     virtual_addresses: BTreeSet<IpAddr>,
+    /// The pools with `sleep` whose application the sender uses, or is about to use.
+    awake: Vec<String>,
+    /// Those whose application it stops, or is about to stop.
+    stopping: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -89,7 +98,7 @@ async fn exchange(registry: Arc<Registry>, stream: PeerStream, own: watch::Recei
     let overlap = Overlap::new(stream.peer.name);
     tokio::select! {
         () = send_changes(own.clone(), &overlap, stream.sender) => {}
-        () = receive_changes(&registry, own, &overlap, stream.receiver) => {}
+        () = receive_changes(&registry, stream.peer.id, own, &overlap, stream.receiver) => {}
     }
 }
 
@@ -114,6 +123,7 @@ async fn send_changes(
 /// Ends at a message of another version.
 async fn receive_changes(
     registry: &Registry,
+    peer: PeerId,
     own: watch::Receiver<Choices>,
     overlap: &Overlap,
     mut receiver: mpsc::Receiver<Vec<u8>>,
@@ -125,6 +135,7 @@ async fn receive_changes(
             message = receiver.recv() => {
                 theirs = message.and_then(|message| Choices::decode(&message, unix_time()));
                 let Some(theirs) = &theirs else { return };
+                registry.sleep().set_other_node(peer, &theirs.sleep_phases);
                 overlap.handle_claim(registry, &theirs.virtual_addresses, uptime());
             }
             // The peer's primary may become usable here only later.
@@ -145,6 +156,7 @@ impl Choices {
             secret: registry.snapshot().secret.clone(),
             primaries: registry.orders().primaries(),
             virtual_addresses: virtual_addresses::held(registry),
+            sleep_phases: Arc::new(registry.sleep().phases()),
         }
     }
 
@@ -181,7 +193,14 @@ impl Choices {
             };
             Some((pool.clone(), primary))
         };
+        let pools = |is_listed: fn(OtherNodes) -> bool| {
+            let listed =
+                self.sleep_phases.iter().filter(|(_, phase)| is_listed(OtherNodes::of([**phase])));
+            listed.map(|(pool, _)| pool.clone()).collect()
+        };
         let message = Message {
+            awake: pools(|node| node.is_in_use),
+            stopping: pools(|node| node.is_stopping),
             version: VERSION,
             secret: self.secret.key.reveal(),
             secret_created: self.secret.created,
@@ -209,6 +228,9 @@ impl Choices {
         let secret =
             GeneratedSecret { key: message.secret.parse().ok()?, created: message.secret_created };
         let primaries = message.primaries.into_iter().map(choice).collect();
-        Some(Self { secret, primaries, virtual_addresses: message.virtual_addresses })
+        let awake = message.awake.into_iter().map(|pool| (pool, SleepPhase::Awake));
+        let stopping = message.stopping.into_iter().map(|pool| (pool, SleepPhase::Stopping));
+        let sleep_phases = Arc::new(awake.chain(stopping).collect());
+        Some(Self { secret, primaries, virtual_addresses: message.virtual_addresses, sleep_phases })
     }
 }

@@ -13,6 +13,7 @@ pub(crate) mod deployments;
 pub(crate) mod discovery;
 pub(crate) mod health;
 pub(crate) mod orders;
+pub(crate) mod sleep;
 pub(crate) mod sources;
 pub(crate) mod targets;
 
@@ -100,6 +101,7 @@ pub struct Registry {
     own_key: TokenKey,
     /// It is locked before `store`.
     order_times: Mutex<orders::OrderTimes>,
+    node_phases: sleep::NodePhases,
     process_stats: ProcessStats,
 }
 
@@ -156,6 +158,7 @@ impl Registry {
             service_targets: watch::Sender::new(None),
             own_key,
             order_times: Mutex::default(),
+            node_phases: Mutex::default(),
             process_stats: ProcessStats::default(),
         }
     }

@@ -21,6 +21,7 @@ mod compile;
 mod contributions;
 mod deployments;
 mod events;
+mod expectation;
 mod failback;
 mod inheritance;
 mod membership;
@@ -29,6 +30,7 @@ mod pool_admin_state;
 mod primary;
 mod publish_throttle;
 mod reuse;
+mod sleep;
 
 pub(crate) use events::error_event;
 pub(crate) use inheritance::{MemberState, MemberStates};
@@ -60,6 +62,7 @@ use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
 use crate::pools::deployed::{DeployedPools, DeployedTargets};
 use crate::pools::pool::{Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
+use crate::pools::sleep::SleepState;
 use crate::pools::target::{StaleAddresses, TargetLive};
 use crate::snapshot::route_filters::{FilterCompiler, RouteFilters};
 use crate::snapshot::view::{ListenerLive, Snapshot};
@@ -117,6 +120,8 @@ pub(crate) enum Command<'c> {
     Headroom(HashMap<AgentId, u8>),
     /// Agents of these endpoints are about to connect: requests wait for them.
     ExpectAgents(&'c [PoolName]),
+    /// The application of these pools is in this state.
+    SetSleep { pools: &'c [PoolName], state: &'c SleepState },
     /// Outcomes of probes or traffic, for targets of one pool.
     ReportOutcomes { pool: &'c str, outcomes: &'c [(TargetId, Outcome)] },
     /// A target of this pool has served its first client.
@@ -288,6 +293,8 @@ struct PoolState {
     primary: primary::PrimarySelection,
     /// Since when it has no agents, if they are its targets.
     vacancy: agents::Vacancy,
+    /// Set if it has `sleep`.
+    sleep: Option<SleepState>,
     /// A change since the last build that does not affect queued requests: a target has served its
     /// first client, or gets a larger share.
     needs_refresh: bool,
@@ -443,6 +450,7 @@ impl RoutingState {
             Command::Registered(endpoints) => self.registered(endpoints, now),
             Command::Headroom(tenths) => self.apply_headroom(tenths),
             Command::ExpectAgents(endpoints) => self.expect_agents(endpoints, now),
+            Command::SetSleep { pools, state } => self.set_sleep(pools, state, now),
             Command::ReportOutcomes { pool, outcomes } => self.apply_outcomes(pool, outcomes, now),
             Command::MarkProven { pool } => {
                 if let Some(state) = self.pools.get_mut(pool) {
@@ -625,7 +633,12 @@ impl RoutingState {
 
     fn apply_outcomes(&mut self, pool: &str, outcomes: &[(TargetId, Outcome)], now: Duration) {
         let Some(state) = self.pools.get_mut(pool) else { return };
+        // Failures that arrive while the application sleeps are those of its last process.
+        let is_asleep = state.is_asleep();
         for (target, outcome) in outcomes {
+            if is_asleep && *outcome != Outcome::ProbeOk && !state.is_staged(*target) {
+                continue;
+            }
             if state.lives.get(target).is_some_and(|live| live.take_new_report()) {
                 state.built = None;
                 self.is_changed = true;

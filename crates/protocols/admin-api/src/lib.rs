@@ -78,4 +78,6 @@ pub use stored_history::{
     TopEntry, TopLists, TopOrder, Totals,
 };
 pub use tail::{EndedRequest, TailMessage};
-pub use target::{Latency, ListedBy, Target, TargetOrder, TargetOrigin, TargetState, TargetStore};
+pub use target::{
+    Latency, ListedBy, SleepStatus, Target, TargetOrder, TargetOrigin, TargetState, TargetStore,
+};

@@ -62,6 +62,8 @@ keyword_enum! {
         ProcessCrashing "process-crashing",
         /// No process was running. Only the stored history has this kind.
         ProcessStopped "process-stopped",
+        /// An idle application cannot be stopped.
+        StopFailed "stop-failed",
         /// This machine cannot hold the addresses of a virtual router.
         RouterFault "router-fault",
         /// The last reload of the configuration file was rejected.

@@ -359,6 +359,9 @@ pub struct Pool {
     /// Whether it holds new requests until it is resumed.
     #[serde(default)]
     pub paused: bool,
+    /// What its application is doing. Omitted unless it has `sleep`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sleep: Option<crate::target::SleepStatus>,
     /// Whether its targets are those of a deployment instead of the configured ones.
     #[serde(default)]
     pub deployed: bool,

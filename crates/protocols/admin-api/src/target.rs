@@ -31,6 +31,24 @@ keyword_enum! {
         Open "open",
         /// Its breaker is half-open: a few requests test it.
         HalfOpen "half-open",
+        /// Its application is stopped until a client needs it, or is starting.
+        Asleep "asleep",
+    }
+}
+
+keyword_enum! {
+    /// What the application of a pool with `sleep` is doing.
+    SleepStatus {
+        /// It runs.
+        Awake "awake",
+        /// It is being stopped.
+        Stopping "stopping",
+        /// It is stopped until a client needs it.
+        Asleep "asleep",
+        /// It is starting, and clients wait for it.
+        Starting "starting",
+        /// Its start has failed; a problem says why.
+        Failed "failed",
     }
 }
 

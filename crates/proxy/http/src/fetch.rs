@@ -200,6 +200,9 @@ impl Fetch<'_> {
         selector.set_upgrade(self.request.upgrade);
         selector.set_page(&self.request.outgoing, self.is_subrequest());
         selector.set_host(&self.request.outgoing);
+        if self.is_routed() {
+            selector.set_wake_role(&self.request.outgoing, self.request.prefers_html);
+        }
         selector.set_queue_client(|| crate::filters::queue_client(&self.request.filter_state));
         if let Some(affinity_key) = self.request.affinity_key {
             selector.set_affinity_key(affinity_key);

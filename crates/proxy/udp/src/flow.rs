@@ -61,9 +61,10 @@ impl FlowAffinity {
             {
                 Self::Good
             }
-            TargetStatus::Down(_) | TargetStatus::Ejected(_) | TargetStatus::Open(_) => {
-                Self::Broken
-            }
+            TargetStatus::Down(_)
+            | TargetStatus::Ejected(_)
+            | TargetStatus::Open(_)
+            | TargetStatus::Asleep => Self::Broken,
             TargetStatus::Draining if matches!(target.health, HealthState::Down { .. }) => {
                 Self::Broken
             }

@@ -66,6 +66,10 @@ pub(crate) fn written_files(config: &Config) -> Vec<(String, &Path)> {
 pub(crate) fn programs(config: &Config) -> Vec<(String, &Path)> {
     let mut all = Vec::new();
     for pool in &config.pools {
+        if let Some(sleep) = &pool.sleep {
+            all.push((format!("pool.{}.sleep.start", pool.name), program(&sleep.start)));
+            all.push((format!("pool.{}.sleep.stop", pool.name), program(&sleep.stop)));
+        }
         for probe in pool.health.iter().flat_map(|health| &health.probes) {
             if let Check::Exec { command } = &probe.check {
                 all.push((format!("pool.{}.health.command", pool.name), program(command)));

@@ -45,6 +45,12 @@ pub(super) fn explain(
             explanation.summary = format!("{} of pool {} gets it", target.address, pool.name());
             (Some(target), why(pool, target, *by).to_owned() + &auto_inputs(pool, target, *by))
         }
+        Availability::Wait if pool.awaits_start() => {
+            explanation.outcome = Outcome::Wait;
+            explanation.summary =
+                format!("pool {} gets it, and wakes if it is asleep", pool.name());
+            (None, "the target is chosen once the application is ready".to_owned())
+        }
         Availability::Wait => {
             explanation.outcome = Outcome::Wait;
             explanation.summary =

@@ -18,6 +18,7 @@ mod listeners;
 mod logs;
 mod notifications;
 pub(crate) mod orders;
+mod sleep;
 mod takeover;
 mod telemetry;
 #[cfg(not(portable))]
@@ -129,8 +130,9 @@ pub(crate) async fn create(
         Box::new(cache_folder),
         task("cache purges", purges),
         task("purge requests", Arc::clone(&balancer.purger).serve_clients()),
-        task("health checks", evenkeel_health_check::run(registry(), seed(), dialer)),
+        task("health checks", evenkeel_health_check::run(registry(), seed(), dialer.clone())),
         Box::new(discovery),
+        task("sleep", evenkeel_sleep::run(registry(), dialer, own())),
         // Drains before the listeners, so that new clients go to another machine.
         #[cfg(not(portable))]
         Box::new(vrrp::Vrrp::new(registry(), workers.clone(), takeover.routers())),

@@ -6,6 +6,8 @@ use evenkeel_config::contribution::{ContributedPool, ContributedRoute};
 use evenkeel_config::{Listener, Target, Value};
 use evenkeel_translation::{Note, Status};
 
+use crate::sleep::SablierSelector;
+
 /// What Traefik appends to the names of the objects in its files. No container can have this name.
 pub(crate) const FILE_PROVIDER: &str = "@file";
 
@@ -29,6 +31,8 @@ pub(crate) struct Definition<'c> {
     pub(crate) placed: Vec<PlacedRoute>,
     /// The pools of authentication services, by name.
     pub(crate) further_pools: BTreeMap<String, ContributedPool>,
+    /// The containers that sleep with its pool, if it has a middleware of Sablier.
+    pub(crate) sablier: Option<SablierSelector>,
     /// Its routers share one pool, since a sticky cookie is valid for only one.
     pub(crate) sticky_service: Option<&'c str>,
 }

@@ -6,13 +6,13 @@
 use std::collections::{BTreeMap, HashSet};
 
 use evenkeel_config::contribution::{ContributedPool, ContributedRoute, Contribution, object_name};
-use evenkeel_config::{Config, Docker, Listener, Target, key};
+use evenkeel_config::{Config, Docker, Listener, SleepContainer, Target, key};
 use evenkeel_translation::Status;
 use serde_json::Value as Json;
 
 use crate::containers::{ContainerReader, STOPPED, label, name};
 use crate::definition::{Definition, Findings, object};
-use crate::{own_labels, traefik};
+use crate::{own_labels, sleep, traefik};
 
 struct Service<'c> {
     definition: Definition<'c>,
@@ -22,6 +22,10 @@ struct Service<'c> {
     targets: Vec<Target>,
     /// All its containers have stopped, so it loses every conflict.
     is_stopped: bool,
+    /// The label `evenkeel.sleep` of the first container that has it.
+    idle_time: Option<&'c str>,
+    /// The containers that sleep with its pool.
+    sleepers: Vec<SleepContainer>,
 }
 
 /// `containers` are entries of Docker's `/containers/json`.
@@ -51,7 +55,7 @@ pub fn translate(
         .then(|| traefik::Translator::new(docker, &settings, reader, &containers, &listeners));
 
     let mut services: Vec<Service<'_>> = Vec::new();
-    for container in containers {
+    for &container in &containers {
         let unknown = own_labels::unknown_label(container);
         if let Some(label) = unknown {
             findings.add(
@@ -99,16 +103,10 @@ pub fn translate(
             }
 
             let index = known.unwrap_or_else(|| {
-                services.push(Service {
-                    targets: definition.targets.clone(),
-                    definition,
-                    pool,
-                    oldest: name(container),
-                    is_stopped: true,
-                });
+                services.push(Service::new(definition, container));
                 services.len() - 1
             });
-            services[index].is_stopped &= container["State"] == STOPPED;
+            services[index].add_container(container);
 
             match target {
                 Some(Ok(target)) => services[index].targets.push(target),
@@ -122,6 +120,9 @@ pub fn translate(
             }
         }
     }
+    services
+        .iter_mut()
+        .for_each(|service| service.add_sleepers(config, &containers, &mut findings));
     services.sort_by_key(|service| (service.is_stopped, !service.definition.is_closed));
     (contribution(config, &services), findings)
 }
@@ -171,7 +172,48 @@ fn contribution(config: &Config, services: &[Service<'_>]) -> Contribution {
     contribution
 }
 
-impl Service<'_> {
+impl<'c> Service<'c> {
+    fn new(definition: Definition<'c>, oldest: &'c Json) -> Self {
+        Self {
+            targets: definition.targets.clone(),
+            definition,
+            pool: label(oldest, "pool"),
+            oldest: name(oldest),
+            is_stopped: true,
+            idle_time: None,
+            sleepers: Vec::new(),
+        }
+    }
+
+    fn add_container(&mut self, container: &'c Json) {
+        self.is_stopped &= container["State"] == STOPPED;
+        if let Some(time) = sleep::idle_time(container) {
+            self.idle_time.get_or_insert(time);
+            self.sleepers.push(sleep::sleep_container(container));
+        }
+    }
+
+    /// Adds the containers that a middleware of Sablier names, and reports what cannot sleep.
+    fn add_sleepers(&mut self, config: &Config, containers: &[&Json], findings: &mut Findings) {
+        let route = object(&self.definition.name, self.oldest);
+        if let Some(selector) = &self.definition.sablier {
+            let selected = containers.iter().filter(|container| selector.selects(container));
+            self.sleepers.extend(selected.map(|container| sleep::sleep_container(container)));
+
+            if self.sleepers.is_empty() {
+                self.definition.pool_values.retain(|key, _| !key.starts_with("sleep."));
+                let why = "its Sablier middleware names no container with `sablier.enable=true`";
+                findings.add(Status::Required, format!("{route} does not sleep: {why}"));
+            }
+        }
+
+        let is_in_file = config.pools.iter().any(|one| Some(one.name.as_str()) == self.pool);
+        if is_in_file && !self.sleepers.is_empty() {
+            let why = "its pool is in the file, so write `sleep` there";
+            findings.add(Status::Required, format!("{route} does not sleep: {why}"));
+        }
+    }
+
     fn shares_pool_with(&self, other: &Self) -> bool {
         // `retry` belongs to one router, but matters less than the cookie.
         let [own, others] = [self, other].map(|one| {
@@ -181,11 +223,16 @@ impl Service<'_> {
         self.definition.sticky_service == other.definition.sticky_service
             && own.eq(others)
             && self.targets == other.targets
+            && self.sleepers == other.sleepers
     }
 
     fn own_pool(&self, name: &str) -> ContributedPool {
         let mut pool =
             ContributedPool::new(name).object(&object(&self.definition.name, self.oldest));
+        pool = pool.sleep_containers(self.sleepers.clone());
+        if let Some(time) = self.idle_time {
+            pool = pool.set_word(key!("sleep.after"), time);
+        }
         for (key, value) in &self.definition.pool_keys {
             pool = pool.set_word(key, value);
         }

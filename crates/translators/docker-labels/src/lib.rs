@@ -10,6 +10,7 @@ mod definition;
 mod labels;
 mod own_labels;
 mod report;
+mod sleep;
 #[cfg(test)]
 mod tests;
 mod traefik;
@@ -17,4 +18,5 @@ mod traefik;
 pub use definition::Findings;
 pub use labels::translate;
 pub use report::LabelReport;
+pub use sleep::sleep_labels;
 pub use traefik::{arguments_of, escape_name, label, objects_below, template};

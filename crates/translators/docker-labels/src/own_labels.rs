@@ -51,7 +51,7 @@ pub(crate) fn unknown_label(container: &Json) -> Option<&str> {
             .any(|(key, _)| key.split('.').next() == Some(name))
     };
     let is_unknown = |label: &&str| match label.split('.').collect::<Vec<_>>()[..] {
-        ["evenkeel", "port" | "network" | "weight"]
+        ["evenkeel", "port" | "network" | "weight" | "sleep"]
         | ["evenkeel", "label", _, ..]
         | ["evenkeel", "pool", ..]
         | ["evenkeel", "route", _, _, ..] => false,

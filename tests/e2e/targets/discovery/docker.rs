@@ -6,6 +6,7 @@ mod compose;
 mod guards;
 mod labels;
 mod restarts;
+mod sleep;
 
 use std::io::Write;
 use std::sync::{Arc, Mutex};
@@ -39,6 +40,9 @@ struct DaemonState {
     /// Replaces `containers` after the next listing.
     staged: Option<Vec<Json>>,
     is_list_failing: bool,
+    /// Such as `start id-web`.
+    commands: Vec<String>,
+    refuses_commands: bool,
     subscribers: Vec<Subscriber>,
 }
 
@@ -74,10 +78,38 @@ impl Daemon {
     }
 }
 
+impl DaemonState {
+    /// Carries out `/containers/ID/start` or `/containers/ID/stop`, and returns the response.
+    fn command(&mut self, url: &str) -> String {
+        if self.refuses_commands {
+            let body = json!({ "message": "port is already allocated" }).to_string();
+            return format!("HTTP/1.1 500 Error\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+        }
+
+        let (id, command) = url.strip_prefix("/containers/").unwrap().split_once('/').unwrap();
+        self.commands.push(format!("{command} {id}"));
+        let (state, action) =
+            if command == "start" { ("running", "start") } else { ("exited", "die") };
+        let container = self.containers.iter_mut().find(|one| one["Id"] == id).unwrap();
+        if std::mem::replace(&mut container["State"], state.into()) == state {
+            return "HTTP/1.1 304 Not Modified\r\n\r\n".to_owned();
+        }
+
+        let event = json!({ "Type": "container", "Action": action, "Actor": { "ID": id } });
+        self.subscribers.iter_mut().for_each(|send| send(&event));
+        "HTTP/1.1 204 No Content\r\n\r\n".to_owned()
+    }
+}
+
 fn serve(call: ServerConnection, state: &Mutex<DaemonState>) {
     let mut wire = call.into_reader();
     let Ok(head) = wire.head() else { return };
     let url = head.word(1).trim_start_matches("/v1.44");
+    if head.word(0) == "POST" {
+        let response = state.lock().unwrap().command(url);
+        let _ = wire.stream().write_all(response.as_bytes());
+        return;
+    }
     if let Some(body) = traefik_resource(url, &state.lock().unwrap().containers) {
         let body = if head.word(0) == "HEAD" { String::new() } else { body.to_string() };
         let fields =
@@ -94,6 +126,8 @@ fn serve(call: ServerConnection, state: &Mutex<DaemonState>) {
         filters.push_str(&part[2..]);
     }
     let filters: Json = serde_json::from_str(&filters).unwrap();
+    let wanted_states = filters["status"].as_array().cloned();
+    let wanted_label = filters["label"][0].as_str().map(str::to_owned);
     let allows = move |key: &str, value: &str| {
         filters[key].as_array().is_none_or(|values| values.iter().any(|one| one == value))
     };
@@ -119,13 +153,21 @@ fn serve(call: ServerConnection, state: &Mutex<DaemonState>) {
     assert_eq!(path, "/containers/json");
     let mut listed = state.containers.clone();
     listed.retain(|container| {
-        let label = format!(
-            "evenkeel.pool={}",
-            container["Labels"]["evenkeel.pool"].as_str().unwrap_or_default()
-        );
-        allows("label", &label) && allows("health", container["Health"]["Status"].as_str().unwrap())
+        let has_label = wanted_label.as_deref().is_none_or(|label| match label.split_once('=') {
+            Some((key, value)) => container["Labels"][key] == value,
+            None => container["Labels"][label].is_string(),
+        });
+        let has_state = match &wanted_states {
+            Some(states) => states.contains(&container["State"]),
+            None => container["State"] != "exited",
+        };
+        has_label && has_state && allows("health", container["Health"]["Status"].as_str().unwrap())
     });
     for container in &mut listed {
+        if container["State"] == "exited" {
+            container["Ports"] = json!([]);
+            container["NetworkSettings"]["Networks"]["bridge"]["IPAddress"] = "".into();
+        }
         if state.engine == Engine::Docker && container["Health"]["Status"] == "unhealthy" {
             container["Status"] = "Up 2 minutes (unhealthy)".into();
         }
@@ -133,7 +175,9 @@ fn serve(call: ServerConnection, state: &Mutex<DaemonState>) {
             container.as_object_mut().unwrap().remove("Health");
         }
     }
-    if let Some(staged) = state.staged.take() {
+    if wanted_states.is_none()
+        && let Some(staged) = state.staged.take()
+    {
         state.containers = staged;
     }
     let status = if state.is_list_failing { "500 Internal Server Error" } else { "200 OK" };

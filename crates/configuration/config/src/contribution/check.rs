@@ -87,7 +87,7 @@ pub(super) fn pool(
     let pool = Pool::read(&named.reader, named.name(PoolName::new));
     Rejection::take(cx, origin, &object.keys)?;
     let reject = |key, message| Rejection::new(origin.clone(), key, message);
-    let pool = pool.ok_or_else(|| reject("name", "it is not valid"))?;
+    let mut pool = pool.ok_or_else(|| reject("name", "it is not valid"))?;
     // These two reach the machine while the pool runs, not through the `Source`.
     let mut probes = pool.health.iter().flat_map(|health| &health.probes);
     if probes.any(|probe| matches!(probe.check, Check::Exec { .. })) {
@@ -96,6 +96,18 @@ pub(super) fn pool(
     let source = pool.discover.as_ref().map(|discover| &discover.discovery_source);
     if matches!(source, Some(DiscoverySource::File(_))) {
         return Err(reject("discover.file", NO_FILES));
+    }
+    if let Some(sleep) = &mut pool.sleep {
+        if !sleep.start.is_empty() || !sleep.stop.is_empty() {
+            return Err(reject("sleep", "a contributed object cannot run commands"));
+        }
+        if object.containers.is_empty() {
+            return Err(reject(
+                "sleep",
+                "only a container with the label evenkeel.sleep can sleep",
+            ));
+        }
+        Arc::make_mut(sleep).containers.clone_from(&object.containers);
     }
     Ok(Arc::new(Pool { origin: Some(origin.clone()), ..pool }))
 }

@@ -337,6 +337,7 @@ pub struct ContributedPool {
     pub(super) object: Arc<str>,
     pub(super) keys: Table,
     pub(super) files: MemoryFiles,
+    pub(super) containers: Vec<crate::SleepContainer>,
 }
 
 impl ContributedPool {
@@ -344,7 +345,20 @@ impl ContributedPool {
     /// follow the rules for names in the file.
     pub fn new(name: &str) -> Self {
         let keys = Table::new().with("targets", Vec::<Value>::new());
-        Self { name: name.to_owned(), object: name.into(), keys, files: MemoryFiles::default() }
+        Self {
+            name: name.to_owned(),
+            object: name.into(),
+            keys,
+            files: MemoryFiles::default(),
+            containers: Vec::new(),
+        }
+    }
+
+    /// Sets the containers that its `sleep` starts and stops. Only for the sources in this workspace.
+    #[doc(hidden)]
+    pub fn sleep_containers(mut self, containers: Vec<crate::SleepContainer>) -> Self {
+        self.containers = containers;
+        self
     }
 
     /// Like [`ContributedRoute::file`], as for `tls.ca`.

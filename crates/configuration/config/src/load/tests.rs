@@ -474,6 +474,9 @@ fn around(path: &str, line: &str) -> String {
                 [field("name", "name = 'a'\n"), field("command", "command = 'a'\n")].concat();
             format!("{whole}{pool}[[{path}]]\n{needed}{line}")
         }
+        "pool.NAME.sleep" => {
+            format!("{whole}{pool}[pool.app.sleep]\nstart = 'a'\nstop = 'b'\n{line}")
+        }
         "tracing" | "metrics" => {
             format!("{whole}{pool}[{path}]\n{}{line}", field("otlp", "otlp = \"http://a:1\"\n"))
         }

@@ -51,6 +51,7 @@ pub use crate::sections::pool::pools::{
 };
 pub use crate::sections::pool::protocol::PoolProtocol;
 pub use crate::sections::pool::retry::Retry;
+pub use crate::sections::pool::sleep::{Sleep, SleepContainer};
 pub use crate::sections::pool::targets::Target;
 pub use crate::sections::pool::tls::PoolTls;
 pub use crate::sections::process::access_log::{

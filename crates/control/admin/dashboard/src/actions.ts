@@ -48,6 +48,16 @@ export function closeAll(pool: string, address: string, status: Status): Action 
   };
 }
 
+export function wake(pool: string): Action {
+  return {
+    title: `Wake ${pool}`,
+    effect: ["Its application starts, as it would for a request. It sleeps again after its idle time."],
+    call: { method: "POST", path: `pools/${segment(pool)}/wake` },
+    line: ["pool", "wake", pool],
+    label: "Wake",
+  };
+}
+
 /** `to` is empty for any node with spare capacity. */
 export function move({ id, name, endpoint, streams }: Agent, to: string): Action {
   return {

@@ -23,6 +23,7 @@ const TONES: Record<State, Tone> = {
   ejected: "bad",
   open: "bad",
   "half-open": "warn",
+  asleep: "idle",
 };
 
 export function tone(state: State | undefined): Tone {
@@ -56,6 +57,11 @@ export function poolTone({ problems, states }: Overview, pool: Pool): Tone {
 }
 
 const POOL_PROBLEMS = new Set(["pool-unavailable", "targets-down", "several-primaries", "requests-failing", "requests-rejected", "requests-slow", "redirect-loop"]);
+
+/** What a pool's application is doing, if it is meant not to serve now. */
+export function sleepWord({ sleep }: Pool): string | undefined {
+  return sleep === "awake" || sleep === "failed" ? undefined : sleep;
+}
 
 /** Such as `3 of 3`. The targets of a running deployment do not count until it has switched. */
 export function availability({ available, targets, staged }: Pool): string {

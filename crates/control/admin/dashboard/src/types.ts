@@ -104,6 +104,7 @@ export interface Pool {
   draining: boolean;
   last_resort: number;
   paused: boolean;
+  sleep?: "awake" | "stopping" | "asleep" | "starting" | "failed";
   maintenance: boolean;
   deployed: boolean;
   emergency: string | null;
@@ -116,7 +117,7 @@ export interface Pool {
 }
 
 export type State =
-  | "up" | "unknown" | "draining" | "disabled" | "unresolved" | "failing" | "down" | "ejected" | "open" | "half-open";
+  | "up" | "unknown" | "draining" | "disabled" | "unresolved" | "failing" | "down" | "ejected" | "open" | "half-open" | "asleep";
 
 export interface Target {
   pool: string;

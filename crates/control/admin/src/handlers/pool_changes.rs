@@ -1,6 +1,7 @@
 //! Draining a pool, and its maintenance mode.
 
 pub(crate) mod deployments;
+pub(crate) mod sleep;
 
 use axum::extract::State;
 use axum::http::StatusCode;

@@ -6,9 +6,9 @@ mod sites;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use evenkeel_admin_api::{Problem, Severity};
+use evenkeel_admin_api::{Problem, ProblemKind, Severity};
 use evenkeel_diagnosis::{Causes, Diagnosis, Finding, Ledger, Moment};
 use evenkeel_outcomes::{History, OutcomeClass};
 use evenkeel_state::{Event, EventKind, Limit, Registry, Snapshot, uptime};
@@ -19,6 +19,8 @@ use tracing::{info, warn};
 const MAX_SYMPTOMS: usize = 100;
 /// The most starts and ends of problems that are logged at once.
 const MAX_LOGGED: usize = 20;
+/// How long the diagnosis of a quiet route looks back at the requests that have waited for a start.
+const START_HISTORY: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Default)]
 pub(crate) struct ProblemMonitor {
@@ -56,6 +58,7 @@ impl ProblemMonitor {
         self.diagnosis.rate(&mut self.symptoms, &mut registry.outcomes().sites(), now.as_secs());
         registry.limits().set(Limit::TrafficHistory, "busy routes", is_full);
 
+        self.symptoms.retain(|symptom| !is_wait_for_start(symptom, snapshot));
         self.symptoms.iter_mut().for_each(|symptom| sites::excuse_switched_off(symptom, snapshot));
         self.symptoms.sort_by_key(|symptom| (symptom.severity, u64::MAX - symptom.affected));
         self.symptoms.truncate(MAX_SYMPTOMS);
@@ -115,6 +118,18 @@ impl ProblemMonitor {
         self.last_event = events.last().map_or(self.last_event, |event| event.sequence);
         events
     }
+}
+
+/// Whether requests are slow only because they have waited for an application that was asleep.
+fn is_wait_for_start(symptom: &Finding, snapshot: &Snapshot) -> bool {
+    let has_started = |name: &PoolName| {
+        let sleep = snapshot.pools.get(name).and_then(|pool| pool.sleep.as_ref());
+        sleep.is_some_and(|sleep| {
+            sleep.awake_since.is_none_or(|since| uptime() < since + START_HISTORY)
+        })
+    };
+    symptom.key.kind == ProblemKind::RequestsSlow
+        && settings::needed_pools(symptom, snapshot).into_iter().any(has_started)
 }
 
 fn serving_pools(history: &History, now: u64) -> HashSet<PoolName> {

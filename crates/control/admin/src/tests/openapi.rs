@@ -51,7 +51,7 @@ fn description_matches_the_committed_file() {
 fn documented_and_served_operations_match() {
     let test_api = TestApi::new();
     let described = operations();
-    assert_eq!(described.len(), 92, "{described:?}");
+    assert_eq!(described.len(), 93, "{described:?}");
     for (method, path) in &described {
         let path = finite(path);
         let response = test_api.call(method, &path, &[], b"");

@@ -9,7 +9,7 @@ use evenkeel_config::url_without_credentials;
 use evenkeel_config::{Discovery, Route};
 use evenkeel_state::{
     ConnectionView, Event, EventKind, ListenerCounters, ListenerView, Pool, ReasonCounters,
-    Snapshot, Target, TargetOrigin, TargetStatus, TargetTotals,
+    SleepPhase, Snapshot, Target, TargetOrigin, TargetStatus, TargetTotals,
 };
 use evenkeel_types::{Reason, TargetId};
 
@@ -41,6 +41,17 @@ pub(crate) fn state(status: TargetStatus) -> api::TargetState {
         TargetStatus::Ejected(_) => api::TargetState::Ejected,
         TargetStatus::Open(_) => api::TargetState::Open,
         TargetStatus::HalfOpen(_) => api::TargetState::HalfOpen,
+        TargetStatus::Asleep => api::TargetState::Asleep,
+    }
+}
+
+fn sleep_status(phase: SleepPhase) -> api::SleepStatus {
+    match phase {
+        SleepPhase::Checking | SleepPhase::Awake | SleepPhase::Idle => api::SleepStatus::Awake,
+        SleepPhase::Stopping => api::SleepStatus::Stopping,
+        SleepPhase::Asleep => api::SleepStatus::Asleep,
+        SleepPhase::Starting => api::SleepStatus::Starting,
+        SleepPhase::Failed => api::SleepStatus::Failed,
     }
 }
 
@@ -130,6 +141,7 @@ pub(crate) fn pool(pool: &Pool, history: &TrafficHistory) -> api::Pool {
         draining: pool.admin_state.draining,
         maintenance: pool.admin_state.maintenance,
         paused: pool.admin_state.pause_s > 0,
+        sleep: pool.sleep.as_ref().map(|sleep| sleep_status(sleep.phase)),
         deployed: pool.is_deployed,
         targets: pool.targets.iter().filter(|target| !target.emergency).count(),
         staged: members().filter(|target| target.is_staged()).count(),
@@ -468,6 +480,7 @@ mod tests {
             TargetStatus::Ejected(Reason::ErrorShare),
             TargetStatus::Open(Reason::ErrorShare),
             TargetStatus::HalfOpen(Reason::ErrorShare),
+            TargetStatus::Asleep,
         ];
         for status in standings {
             assert_eq!(state(status).as_str(), status.as_str());

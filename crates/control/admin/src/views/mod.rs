@@ -13,5 +13,6 @@ pub(crate) mod overview;
 pub(crate) mod problems;
 mod silent_targets;
 pub(crate) mod sites;
+mod sleep;
 pub(crate) mod states;
 pub(crate) mod tail;

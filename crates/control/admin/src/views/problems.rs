@@ -21,7 +21,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::app::AppState;
 use crate::control::FileStatus;
-use crate::views::{certificates, convert, firewalls, mutes, silent_targets};
+use crate::views::{certificates, convert, firewalls, mutes, silent_targets, sleep};
 
 /// While nothing happens, this many pools and routes are checked per second, so that a large
 /// configuration stays cheap when it is idle.
@@ -77,6 +77,7 @@ impl AppState {
             if found.0.len() > earlier && switched_off.contains(pool.name()) {
                 found.lower_to_notice(pool.name());
             }
+            found.0.extend(sleep::failed_stop(pool));
             found.primaries(pool);
             found.agent_ports(pool);
             found.0.extend(silent_targets::find(pool));
@@ -214,6 +215,10 @@ impl Problems {
             self.add(Warning, ProblemKind::PoolUnavailable, Some(name), &message);
             self.mark_ordered();
             return self.advise(Reason::Paused);
+        }
+        if let Some(finding) = sleep::failed_start(pool) {
+            self.0.push(finding);
+            return self.advise(Reason::StartFailed);
         }
         let members =
             || pool.targets.iter().filter(|target| !target.emergency && !target.is_staged());

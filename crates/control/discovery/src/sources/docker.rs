@@ -1,5 +1,6 @@
 //! The containers of a Docker or Podman daemon.
 
+mod commands;
 mod daemon;
 mod networks;
 mod routes;
@@ -14,6 +15,7 @@ use evenkeel_state::Registry;
 use evenkeel_types::{PoolName, TargetAddr};
 
 use super::remote_service::{ListingResult, RemoteService};
+pub use commands::{ContainerCommand, ContainerError, command_container};
 use daemon::Daemon;
 pub use routes::DockerRoutes;
 
@@ -44,8 +46,11 @@ impl DockerSource {
         // A dead container's address is free at once, so its removal does not wait for a listing.
         if !self.daemon.wait(|died| self.containers.remove(died)).await {
             let label = format!("evenkeel.pool={}", self.pool);
-            let listing =
-                self.daemon.list(Some(&label)).await.map_err(|why| format!("Docker: {why}"))?;
+            let listing = self
+                .daemon
+                .list(Some(&label), &[])
+                .await
+                .map_err(|why| format!("Docker: {why}"))?;
             self.containers = listing.reader(self.is_udp_pool()).read(&self.pool, &listing.members);
         }
         Ok(self.containers.list())

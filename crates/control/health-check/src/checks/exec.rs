@@ -4,14 +4,16 @@ use std::fs::File;
 use std::io::pipe;
 use std::os::fd::OwnedFd;
 use std::process::Stdio;
+use std::time::Duration;
 
-use evenkeel_config::{is_script_argument, is_shell_safe};
+use evenkeel_config::{duration_text, is_script_argument, is_shell_safe};
 use evenkeel_types::{Destination, DialAddr, Reason};
 use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe::Receiver;
 use tokio::process::Command;
+use tokio::time::timeout;
 
 use crate::error::ProbeError;
 
@@ -44,7 +46,7 @@ impl Drop for ProcessGroupGuard {
 /// Runs a program until it ends. Dropping this kills it, with everything that it started.
 pub(crate) async fn run(command: &[String], target: &Destination) -> Result<(), ProbeError> {
     let words = substitute_placeholders(command, target)?;
-    execute(&words).await
+    execute(&words, &mut Vec::new()).await
 }
 
 /// Runs a program with its arguments, as a probe would. Dropping this kills it, with everything
@@ -53,16 +55,49 @@ pub(crate) async fn run(command: &[String], target: &Destination) -> Result<(), 
 /// # Errors
 /// See [`ProgramError`].
 pub async fn run_program(words: Vec<String>) -> Result<(), ProgramError> {
-    execute(&words).await.map_err(|error| match error {
+    execute(&words, &mut Vec::new()).await.map_err(program_error)
+}
+
+/// Like [`run_program`], but it is killed after this time, and an error has all of the output that is kept.
+///
+/// # Errors
+/// See [`ProgramError`].
+pub async fn run_program_within(words: &[String], time: Duration) -> Result<(), ProgramError> {
+    let mut output = Vec::new();
+    let ended = timeout(time, execute(words, &mut output)).await;
+    let output = String::from_utf8_lossy(&output);
+    let mut lines = output.lines().map(str::trim).filter(|line| !line.is_empty());
+
+    let mut message = match ended.map(|result| result.map_err(program_error)) {
+        Ok(Err(ProgramError::Failed(message))) => {
+            // The message has the first line already.
+            lines.next();
+            message
+        }
+        Ok(other) => return other,
+        Err(_) => {
+            let program = words.first().map_or("", String::as_str);
+            format!("{program:?} has not ended within {}", duration_text(time))
+        }
+    };
+    for line in lines {
+        message.push_str("; ");
+        message.push_str(line);
+    }
+    Err(ProgramError::Failed(message))
+}
+
+fn program_error(error: ProbeError) -> ProgramError {
+    match error {
         ProbeError::Target { reason, detail } => {
             ProgramError::Failed(detail.unwrap_or_else(|| reason.to_string()))
         }
         ProbeError::Full { detail } => ProgramError::Failed(detail),
         ProbeError::Local => ProgramError::NoResources,
-    })
+    }
 }
 
-async fn execute(words: &[String]) -> Result<(), ProbeError> {
+async fn execute(words: &[String], output_bytes: &mut Vec<u8>) -> Result<(), ProbeError> {
     let Some((program, arguments)) = words.split_first() else { return Err(ProbeError::Local) };
     let failed = |error: std::io::Error| match Errno::from_io_error(&error) {
         // Running out of descriptors, processes or memory does not count against the target.
@@ -83,14 +118,13 @@ async fn execute(words: &[String]) -> Result<(), ProbeError> {
     let mut group =
         ProcessGroupGuard(child.id().and_then(|id| Pid::from_raw(i32::try_from(id).ok()?)));
     let mut output = Receiver::from_file(File::from(OwnedFd::from(reader))).map_err(failed)?;
-    let mut output_bytes = Vec::new();
     let mut piece = [0; 1024];
     let mut is_open = true;
     let status = loop {
         tokio::select! {
             read = output.read(&mut piece), if is_open => match read {
                 Ok(0) | Err(_) => is_open = false,
-                Ok(length) => append_output(&mut output_bytes, &piece[..length]),
+                Ok(length) => append_output(output_bytes, &piece[..length]),
             },
             status = child.wait() => break status.map_err(failed)?,
         }
@@ -101,12 +135,12 @@ async fn execute(words: &[String]) -> Result<(), ProbeError> {
     while let Ok(length @ 1..) = output.try_read(&mut piece)
         && output_bytes.len() < MAX_OUTPUT_BYTES
     {
-        append_output(&mut output_bytes, &piece[..length]);
+        append_output(output_bytes, &piece[..length]);
     }
     if status.success() {
         return Ok(());
     }
-    let output_bytes = String::from_utf8_lossy(&output_bytes);
+    let output_bytes = String::from_utf8_lossy(output_bytes);
     let output_bytes = output_bytes
         .lines()
         .map(str::trim)
@@ -159,8 +193,6 @@ fn is_literal_in(script: &str, host: &str) -> bool {
 mod tests {
     use super::*;
     use std::sync::Arc;
-    use std::time::Duration;
-    use tokio::time::timeout;
 
     fn target() -> Destination {
         Destination::new(

@@ -170,6 +170,7 @@ impl Pool {
         };
         match rejected {
             SelectError::NoTarget => Availability::Unavailable(self.no_target_reason()),
+            SelectError::Saturated if self.awaits_start() => Availability::Wait,
             SelectError::Saturated if self.live.waiting() >= self.config.limits.pending => {
                 Availability::Unavailable(Reason::QueueFull)
             }

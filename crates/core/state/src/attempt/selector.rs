@@ -3,6 +3,7 @@
 mod agents;
 mod delays;
 mod retry;
+mod sleep;
 mod wait;
 
 use std::future::Future;
@@ -60,6 +61,7 @@ struct Client {
     is_upgrade: bool,
     /// See [`QueueClient::can_be_challenged`].
     can_be_challenged: bool,
+    wake_role: sleep::WakeRole,
     page: Option<RequestedPage>,
     traffic: AgentKind,
     /// The hash of the request's host, if agents of the pool have routes.
@@ -116,6 +118,7 @@ impl TargetSelector {
             affinity_addr: addr.ip(),
             is_upgrade: false,
             can_be_challenged: false,
+            wake_role: sleep::WakeRole::default(),
             page: None,
             traffic: AgentKind::Streams,
             host: 0,
@@ -313,6 +316,7 @@ impl TargetSelector {
         sleep: impl Fn(Duration) -> S,
         gone: impl FnMut(&mut Context<'_>) -> Poll<()>,
     ) -> Result<Option<Lease>, Reason> {
+        self.note_use();
         let waiting = {
             let grant = if self.needs_delay(worker) {
                 None
@@ -354,6 +358,7 @@ impl TargetSelector {
     /// Why there is no lease.
     pub fn try_next(&mut self, worker: &Worker, now: Instant) -> Result<Lease, Reason> {
         self.refresh_pool(worker);
+        self.wake_for_datagram()?;
         self.exclude_unsuitable();
         let context = self.selection_context(worker, now);
         let grant = self.pool.lease(&context, &self.attempts.tried);

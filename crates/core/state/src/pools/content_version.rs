@@ -39,6 +39,13 @@ pub(crate) fn is_replaced(old: &Arc<Pool>, new: &Arc<Pool>) -> bool {
     if Arc::ptr_eq(old, new) || new.targets.is_empty() {
         return false;
     }
+    // A container may get another address each time it wakes.
+    if let Some((old, new)) = old.sleep.as_ref().zip(new.sleep.as_ref())
+        && !new.containers.is_empty()
+        && old.containers.iter().map(|one| &one.id).eq(new.containers.iter().map(|one| &one.id))
+    {
+        return false;
+    }
 
     let known: HashSet<_> = old.targets.iter().map(|target| &target.address).collect();
     !new.targets.iter().any(|target| known.contains(&target.address))

@@ -27,6 +27,7 @@ use crate::pools::fair_queue::FairQueue;
 use crate::pools::kind_latencies::KindLatencies;
 use crate::pools::restart::RestartWindow;
 use crate::pools::shared_limit::SharedLimit;
+use crate::pools::sleep::{DemandSignal, SleepState};
 use crate::pools::target::{Target, TargetLive, TargetStatus};
 use crate::stats::request_record::RequestSampler;
 use crate::status::discovery_status::DiscoveryState;
@@ -180,6 +181,8 @@ pub struct Pool {
     pub(crate) version: u64,
     /// The part of [`Pool::expectation`] that lasts as long as this version.
     pub(crate) expected: Option<Expectation>,
+    /// The state of its application, if it has `sleep`.
+    pub sleep: Option<Box<SleepState>>,
     pub(crate) agent_slots: AgentSlots,
     /// See [`Target::tier`].
     pub(crate) tiers: [Table; TIERS],
@@ -416,6 +419,8 @@ impl Pool {
             Reason::Maintenance
         } else if self.is_unmatched() {
             Reason::NoMatchingTarget
+        } else if self.has_failed_start() {
+            Reason::StartFailed
         } else if self.targets.iter().any(has_open_breaker) {
             Reason::BreakerOpen
         } else {
@@ -518,6 +523,8 @@ pub struct PoolLive {
     budget_percent: AtomicU8,
     worker_counters: PerWorker<PoolCounters>,
     pub(crate) restart: RestartWindow,
+    /// What its clients want of its application, if it has `sleep`.
+    pub sleep: DemandSignal,
 }
 
 /// Retries that are always allowed, so that a pool with little traffic can still fail over.
@@ -544,6 +551,7 @@ impl PoolLive {
             needs_pages: false.into(),
             held_back_us: 0.into(),
             restart: RestartWindow::default(),
+            sleep: DemandSignal::default(),
             waiting: CachePadded::default(),
             freed: Notify::new(),
             wakeups: AtomicU64::new(0),

@@ -16,12 +16,13 @@ pub const CONTAINER_RESTART_TIMEOUT: Duration = Duration::from_secs(10);
 /// Failed dials that are further apart belong to different outages.
 const OUTAGE_GAP: Duration = Duration::from_secs(60);
 
-/// How long a pool holds a request; `None` if its targets are not containers.
+/// How long a pool holds a request; `None` if its targets neither are containers nor sleep.
 pub(crate) fn hold_timeout(pool: &Pool) -> Option<Duration> {
     let source = pool.discover.as_ref().map(|discover| &discover.discovery_source);
     let has_containers = matches!(source, Some(DiscoverySource::Docker(_)))
         || pool.origin.as_ref().is_some_and(|origin| &*origin.source == DOCKER_SOURCE);
-    has_containers.then(|| CONTAINER_RESTART_TIMEOUT.max(pool.limits.queue_timeout))
+    (has_containers || pool.sleep.is_some())
+        .then(|| CONTAINER_RESTART_TIMEOUT.max(pool.limits.queue_timeout))
 }
 
 /// Workers lock it only for a request that would otherwise fail.

@@ -51,6 +51,8 @@ pub enum TargetStatus {
     Open(Reason),
     /// Its breaker is half-open: a few requests test it.
     HalfOpen(Reason),
+    /// Its application is stopped until a client needs it, or is starting.
+    Asleep,
 }
 
 impl TargetStatus {
@@ -67,11 +69,12 @@ impl TargetStatus {
             Self::Ejected(_) => "ejected",
             Self::Open(_) => "open",
             Self::HalfOpen(_) => "half-open",
+            Self::Asleep => "asleep",
         }
     }
 
     /// Every word that [`TargetStatus::as_str`] returns.
-    pub const WORDS: [&'static str; 10] = [
+    pub const WORDS: [&'static str; 11] = [
         "up",
         "unknown",
         "draining",
@@ -82,6 +85,7 @@ impl TargetStatus {
         "ejected",
         "open",
         "half-open",
+        "asleep",
     ];
 
     /// Whether its server works, but has another replication role than its pool wants.
@@ -97,6 +101,7 @@ impl TargetStatus {
             Self::Leaving => Some(Reason::Delisted),
             Self::Disabled => Some(Reason::Disabled),
             Self::Unresolved => Some(Reason::NotResolved),
+            Self::Asleep => Some(Reason::Asleep),
             Self::Failing(reason)
             | Self::Down(reason)
             | Self::Ejected(reason)
@@ -165,6 +170,8 @@ pub struct Target {
     pub admin_state: AdminState,
     /// The admin state that its pool imposes; the stricter one applies.
     pub(crate) pool_admin_state: AdminState,
+    /// Its status while its pool's application cannot serve.
+    pub(crate) sleep_status: Option<TargetStatus>,
     /// Where it is listed.
     pub listing: TargetOrigin,
     /// It is probed, and was added to or enabled in a pool that was already serving, so it gets traffic only
@@ -300,6 +307,9 @@ impl Target {
             (AdminState::Disabled, _) | (_, AdminState::Disabled) => return TargetStatus::Disabled,
             (AdminState::Draining, _) | (_, AdminState::Draining) => return TargetStatus::Draining,
             (AdminState::Enabled, AdminState::Enabled) => {}
+        }
+        if let Some(status) = self.sleep_status {
+            return status;
         }
         if self.has_no_address() {
             return if self.is_looked_up {

@@ -177,6 +177,11 @@ fn pick<'s>(
 /// The tier (see [`TIERS`]) that would serve a new client; lower is healthier. A pool that waits
 /// for its agents comes after all tiers, and one without any usable target last.
 fn serving_tier(pool: &Pool) -> usize {
+    // A sleeping pool keeps its share, since only its clients wake it.
+    if pool.awaits_start() {
+        return 0;
+    }
+
     // A half-open target needs its trials to recover, but takes nothing beyond them.
     let takes_requests = || {
         pool.targets.iter().zip(&pool.target_slots).any(|(target, slot)| {

@@ -114,6 +114,7 @@ impl RoutingState {
             }
             _ => None,
         };
+        state.sleep = config.sleep.is_some().then(|| state.sleep.take().unwrap_or_default());
         state.config = Arc::clone(config);
         state
     }
@@ -146,6 +147,7 @@ impl RoutingState {
             is_for_udp: false,
             script_routes: Vec::new(),
             vacancy: Vacancy::No,
+            sleep: None,
             needs_refresh: false,
             is_removed: false,
             serving_priority: None,

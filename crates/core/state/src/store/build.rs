@@ -17,9 +17,9 @@ use evenkeel_types::{
 use parking_lot::Mutex;
 
 use super::agents::{Vacancy, headroom_of, uses_headroom};
+use super::expectation::PoolSupply;
 use super::{CompiledListener, PoolState, RoutingState, TargetState};
 use crate::pools::agent_kinds::AgentSlots;
-use crate::pools::expectation::PoolSupply;
 use crate::pools::pool::{Canary, FailOpen, Pool, PoolAdminState, TargetSlot};
 use crate::pools::tables::Members;
 use crate::pools::target::{StaleAddresses, Target, TargetOrigin};
@@ -283,6 +283,7 @@ fn build_pool(
     let supply = PoolSupply {
         config: &state.config,
         admin_state,
+        sleep_phase: state.sleep.as_ref().map(|sleep| sleep.phase),
         targets: &targets,
         has_choice: !tiers.iter().all(Table::is_empty),
         has_lost_agents: matches!(state.vacancy, Vacancy::Awaiting(_)),
@@ -332,6 +333,7 @@ fn build_pool(
         canary,
         version,
         expected,
+        sleep: state.sleep.clone().map(Box::new),
         tiers,
         fail_open,
         several_primaries,
@@ -495,6 +497,7 @@ fn build_target(
         health_port: config.health_port,
         admin_state: member.admin_state,
         pool_admin_state: AdminState::Enabled,
+        sleep_status: pool.sleep_status(listing),
         listing: listing.unwrap_or(TargetOrigin::Config),
         joined: (member.joined || is_new_agent) && pool.config.health.is_some(),
         is_proved,

@@ -216,6 +216,7 @@ fn reason_of(before: TargetStatus, now: TargetStatus) -> Reason {
     now.reason().unwrap_or(match before {
         TargetStatus::Disabled | TargetStatus::Draining => Reason::Enabled,
         TargetStatus::Unresolved => Reason::Resolved,
+        TargetStatus::Asleep => Reason::Awake,
         // Transitions caused by probes have their own reasons.
         TargetStatus::Unknown => Reason::Served,
         _ => Reason::WeightChanged,

@@ -35,8 +35,8 @@ impl Exchange<'_> {
         let status = match reason {
             // Files are not looked up for a method such as POST.
             Reason::FileMissing | Reason::FileMethodRefused => 404,
-            // The page of a next route would have no puzzle.
-            Reason::Challenged => return self.reject(reason).await,
+            // The page of a next route would have no puzzle, and would not reload itself.
+            Reason::Challenged | Reason::Waking => return self.reject(reason).await,
             _ if reason.status() >= 500 => self.error_format().status(reason),
             _ => return self.reject(reason).await,
         };

@@ -23,7 +23,11 @@ impl Fetch<'_> {
             reason.is_dial_failure() && reason != Reason::Loop && !reason.is_local_exhaustion();
         let may_move = matches!(
             reason,
-            Reason::NoTarget | Reason::NoMatchingTarget | Reason::BreakerOpen | Reason::Maintenance
+            Reason::NoTarget
+                | Reason::NoMatchingTarget
+                | Reason::BreakerOpen
+                | Reason::Maintenance
+                | Reason::StartFailed
         ) || (is_unreached && retry.on_connect && retry.attempts > 0);
 
         // A request leaves a vanished target only if it may be repeated.
@@ -62,7 +66,9 @@ impl Fetch<'_> {
             request.affinity_key = pool.affinity_key(&fields);
         }
         let mut selector = TargetSelector::new(self.admitted.worker.hold(pool), client);
+        selector.set_upgrade(request.upgrade);
         selector.set_host(&request.outgoing);
+        selector.set_wake_role(&request.outgoing, request.prefers_html);
         selector.set_queue_client(|| crate::filters::queue_client(&request.filter_state));
         if let Some(affinity_key) = request.affinity_key {
             selector.set_affinity_key(affinity_key);

@@ -133,6 +133,8 @@ pub(crate) fn write_error(out: &mut LocalResponse, reason: Reason, options: Resp
         page.to_owned()
     } else if let Some((_, text)) = piko_error {
         format!("{{\"error\":\"{text}\"}}\n")
+    } else if is_html && reason == Reason::Waking {
+        include_str!("waking.html").to_owned()
     } else if is_html {
         let phrase = reason_phrase(status);
         let name = reason.as_str();
@@ -163,6 +165,13 @@ pub(crate) fn write_error(out: &mut LocalResponse, reason: Reason, options: Resp
     }
     if status == 503 {
         out.head.add("retry-after", b"1");
+    }
+    if matches!(reason, Reason::Asleep | Reason::Waking) {
+        out.head.add("cache-control", b"no-store");
+    }
+    if reason == Reason::Waking {
+        // Unlike an element of the page, the header also reloads an operator's own page.
+        out.head.add("refresh", b"1");
     }
     if reason == Reason::FileMethodRefused {
         out.head.add("allow", "GET, HEAD");

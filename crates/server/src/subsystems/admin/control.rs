@@ -481,5 +481,7 @@ fn programs(config: &Config) -> impl Iterator<Item = &Vec<String>> {
         });
     let of_routers = config.routers.iter().flat_map(|router| [&router.check, &router.on_change]);
     let of_issuers = config.issuers.iter().filter_map(|issuer| Some(&issuer.dns.as_ref()?.command));
-    probes.chain(of_routers.chain(of_issuers).filter(|command| !command.is_empty()))
+    let sleeping = config.pools.iter().filter_map(|pool| pool.sleep.as_deref());
+    let of_sleep = sleeping.flat_map(|sleep| [&sleep.start, &sleep.stop]);
+    probes.chain(of_routers.chain(of_issuers).chain(of_sleep).filter(|command| !command.is_empty()))
 }

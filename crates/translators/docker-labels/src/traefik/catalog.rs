@@ -35,7 +35,15 @@ struct Entry<'c> {
 
 impl Middleware<'_> {
     pub(super) fn may_restrict_access(&self) -> bool {
-        !matches!(&*self.kind, "chain" | "compress" | "contenttype" | "retry")
+        !matches!(&*self.kind, "chain" | "compress" | "contenttype" | "retry") && !self.is_sablier()
+    }
+
+    /// Whether it is the plug-in Sablier, under its usual name, and nothing else.
+    pub(super) fn is_sablier(&self) -> bool {
+        let keys = &self.options.0;
+        self.kind == "plugin"
+            && !keys.is_empty()
+            && keys.keys().all(|key| key.starts_with("sablier."))
     }
 
     /// Whether it may admit only some clients.

@@ -11,6 +11,7 @@ mod forward_auth;
 mod headers;
 mod paths;
 mod redirects;
+mod sablier;
 mod traffic;
 
 use super::catalog::Middleware;
@@ -67,6 +68,7 @@ fn step(
         "buffering" => traffic::buffering(options, &mut branch, cx)?,
         "compress" => traffic::compress(options, &mut branch, cx)?,
         "retry" => traffic::retry(options, cx)?,
+        "plugin" if middleware.is_sablier() => sablier::apply(options, cx)?,
         kind => return Err(Unsupported::Feature(format!("the type `{kind}`"))),
     }
     Ok(vec![branch])

@@ -88,6 +88,7 @@ impl<'c> Router<'_, 'c> {
         definition.has_action = definition.placed.iter().all(|route| route.has_action);
         definition.pool_values = effects.pool_keys;
         definition.further_pools = effects.pools;
+        definition.sablier = effects.sablier;
         Ok(definition)
     }
 

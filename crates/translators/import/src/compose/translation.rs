@@ -107,8 +107,10 @@ impl Tables {
     fn add(&mut self, setting: &Setting, settings: &Settings<'_>) -> bool {
         let Setting { key, value, line } = setting;
         match setting.path()[..] {
-            // Its options may be secrets, and no plug-in is translated.
-            ["http", "middlewares", _, "plugin", ..] => {
+            // Its options may be secrets, and no other plug-in is translated.
+            ["http", "middlewares", _, "plugin", ref rest @ ..]
+                if rest.first() != Some(&"sablier") =>
+            {
                 let name = format!("{}.plugin", setting.name(2));
                 self.middlewares.set(Key::named(NAME, &name), "true", line);
                 drop(line.cite());

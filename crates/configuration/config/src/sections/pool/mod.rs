@@ -13,6 +13,7 @@ pub(crate) mod protocol;
 pub(crate) mod protocol_compat;
 pub(crate) mod references;
 pub(crate) mod retry;
+pub(crate) mod sleep;
 pub(crate) mod targets;
 pub(crate) mod tls;
 pub(crate) mod tls_files;

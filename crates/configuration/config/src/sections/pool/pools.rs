@@ -18,6 +18,7 @@ use super::limits::PoolLimits;
 use super::passive::PassiveHealth;
 use super::protocol::PoolProtocol;
 use super::retry::{RETRY, Retry};
+use super::sleep::Sleep;
 use super::targets::{self as target_list, ADDRESS, ENTRY};
 use super::targets::{Schemes, Target};
 use super::tls::PoolTls;
@@ -170,6 +171,7 @@ section! {
     pub retry: Retry = one(),
         read read_retry(reader, exposes_client_addr(source, send_proxy_protocol));
     pub limits: PoolLimits = one();
+    pub sleep: Option<Arc<Sleep>> = one();
     let () = check_fair_queue(reader, &limits, &targets, affinity.as_ref());
 
     let () = hint_of_mysql(reader, &targets, health.as_ref());
@@ -221,6 +223,7 @@ impl Pool {
             None => Arc::new(Self::read(&named.reader, named.name(PoolName::new))?),
         };
 
+        check_sleep(&named.reader, &pool);
         if cx.uses() == uses {
             cache.insert(key, &pool);
         }
@@ -448,6 +451,19 @@ fn check_fair_queue(
         let message =
             "with `affinity.wait`, the first request of a fair queue could hold up all others";
         reader.conflict(POOL.limits, message, "remove `affinity.wait` or `limits.fair`");
+    }
+}
+
+/// Only the pool of a container needs no programs, and the file has none.
+fn check_sleep(reader: &PoolReader<'_>, pool: &Pool) {
+    let Some(sleep) = &pool.sleep else { return };
+    if !sleep.has_programs() {
+        let advice = r#"write start = ["systemctl", "start", "app"], and stop likewise"#;
+        reader.conflict(POOL.sleep, "`sleep` needs the programs `start` and `stop`", advice);
+    }
+    if pool.discover.as_ref().is_some_and(|discover| discover.is_for_any_endpoint()) {
+        let message = "one pair of programs cannot start and stop every endpoint";
+        reader.conflict(POOL.sleep, message, "add a pool for each endpoint that sleeps");
     }
 }
 

@@ -16,6 +16,7 @@ pub(crate) fn check(
     listeners: &[NamedSection<'_, Listener>],
 ) {
     listeners.iter().for_each(|listener| check_agent_ports(cx, listener, pools));
+    listeners.iter().for_each(|listener| check_sleep(cx, listener, pools));
 
     let listeners = listeners.iter().filter_map(|listener| listener.value.as_ref());
     let routes = listeners.clone().flat_map(Listener::routes).filter(|route| needs_fastcgi(route));
@@ -89,6 +90,30 @@ fn check_agent_ports(
         let message = format!("`agent.ports` of the listener {:?} has no effect", named.name);
         let advice = "it needs protocol = \"tcp\" or \"udp\", and keep_port = true in its pool";
         cx.problem(&named.position, message, Some(advice.into()));
+    }
+}
+
+/// The clients of DNS and DSR listeners reach their targets without a worker, so nothing would wake those.
+fn check_sleep(
+    cx: &ReadContext<'_>,
+    named: &NamedSection<'_, Listener>,
+    pools: &[NamedSection<'_, Arc<Pool>>],
+) {
+    let Some(listener) = &named.value else { return };
+    if listener.dns().is_none() && listener.dsr().is_none() {
+        return;
+    }
+
+    let mut used = pools_of(listener);
+    used.extend(listener.dns().iter().flat_map(|dns| &dns.names).map(|name| name.pool.as_str()));
+    for pool in pools.iter().filter(|pool| used.contains(pool.name)) {
+        if pool.value.as_ref().is_some_and(|pool| pool.sleep.is_some()) {
+            let message = format!(
+                "the clients of the listener {:?} cannot wake the pool {:?}",
+                named.name, pool.name
+            );
+            cx.problem(&pool.position, message, Some("remove `sleep`".into()));
+        }
     }
 }
 

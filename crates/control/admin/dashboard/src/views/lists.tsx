@@ -6,7 +6,7 @@ import { useFilter } from "../parts/filter";
 import { type Column, Table } from "../parts/table";
 import { useRoutes } from "../routes";
 import type { Change, Listener, Overview, Pool, Route, Traffic } from "../types";
-import { availability, poolTone, rejections } from "../status";
+import { availability, poolTone, rejections, sleepWord } from "../status";
 import { RejectionList } from "./overview";
 
 function statColumn(name: string, value: (recent: Traffic) => number, text: (value: number, recent: Traffic) => string): Column<{ recent?: Traffic }> {
@@ -45,7 +45,7 @@ export function PoolsPage({ overview }: { overview: Overview }) {
       key: ({ available, targets, staged }) => available + staged - targets,
       cell: (pool) => (
         <span class={`state ${poolTone(overview, pool)}`}>
-          {availability(pool)}{pool.staged > 0 && ", deploying"}{pool.paused && ", paused"}{pool.deployed && ", deployed"}
+          {sleepWord(pool) ?? availability(pool)}{pool.staged > 0 && ", deploying"}{pool.paused && ", paused"}{pool.deployed && ", deployed"}
         </span>
       ),
     },

@@ -1,5 +1,6 @@
 // One pool: its traffic and its targets, which can be changed here.
 import { useMemo, useRef, useState } from "preact/hooks";
+import { wake } from "../actions";
 import { segment } from "../api";
 import { useParameter } from "../address";
 import { count, latency, percent, short } from "../format";
@@ -11,7 +12,7 @@ import { FilterField } from "../parts/filter";
 import { Reason, StateMark } from "../parts/reason";
 import { canSave, Save } from "../parts/save";
 import { type Column, Table, useOrder } from "../parts/table";
-import { availability, targetTitle } from "../status";
+import { availability, sleepWord, targetTitle } from "../status";
 import { add } from "../target-actions";
 import type { Change, Overview, Target, TargetOrigin } from "../types";
 import { SlowRequests } from "./slow";
@@ -27,6 +28,7 @@ export function PoolPage({ name, overview, events }: Props) {
   const pool = overview.pools.find((known) => known.name === name);
   const [opened, setOpened] = useState<Target>();
   const [isAdding, setAdding] = useState(false);
+  const [isWaking, setWaking] = useState(false);
   const [wanted, setWanted] = useParameter("filter");
   const origin = useOrigin(name, "").data;
   const own = useMemo(() => events.filter((event) => event.pool === name), [events, name]);
@@ -36,6 +38,7 @@ export function PoolPage({ name, overview, events }: Props) {
   const done = () => {
     setOpened(undefined);
     setAdding(false);
+    setWaking(false);
     targets.refresh();
   };
   const facts = [pool.algorithm, pool.check ? `checked by ${pool.check}` : "not checked", pool.discovery?.source, pool.deployed && "targets from a deployment"];
@@ -44,8 +47,9 @@ export function PoolPage({ name, overview, events }: Props) {
       <header class="title">
         <div>
           <h1>{name}</h1>
-          <p>{availability(pool)} targets up · {facts.filter(Boolean).join(" · ")}</p>
+          <p>{sleepWord(pool) ?? `${availability(pool)} targets up`} · {facts.filter(Boolean).join(" · ")}</p>
         </div>
+        {pool.sleep && !["awake", "starting"].includes(pool.sleep) && <ChangeButton onClick={() => setWaking(true)}>Wake</ChangeButton>}
         {origin && origin.store !== "source" && <ChangeButton class="main" onClick={() => setAdding(true)}>Add a target</ChangeButton>}
       </header>
       {pool.paused && (
@@ -66,6 +70,7 @@ export function PoolPage({ name, overview, events }: Props) {
       </section>
       <SlowRequests pool={name} />
       {target && <TargetDialog target={target} overview={overview} onClose={done} />}
+      {isWaking && <Confirm action={wake(name)} onClose={done} />}
       {isAdding && origin && <AddDialog pool={name} ofPool={origin} overview={overview} onClose={done} />}
     </>
   );

@@ -28,8 +28,18 @@ const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_EVENT_BYTES: usize = 1 << 20;
 
 /// The events that can change a container's address, name or availability.
-const EVENTS: [&str; 8] =
-    ["start", "die", "pause", "unpause", "rename", "health_status", "connect", "disconnect"];
+const EVENTS: [&str; 10] = [
+    "create",
+    "destroy",
+    "start",
+    "die",
+    "pause",
+    "unpause",
+    "rename",
+    "health_status",
+    "connect",
+    "disconnect",
+];
 
 pub(super) struct Daemon {
     service: RemoteService,
@@ -92,16 +102,51 @@ impl Daemon {
         false
     }
 
-    /// Lists the containers with this `KEY=VALUE` label, or all.
-    pub(super) async fn list(&mut self, label: Option<&str>) -> Result<Listing, FetchError> {
-        let listing = self.fetch(label).await;
+    /// Lists the running containers with this `KEY=VALUE` label, or all, and the stopped ones that have one
+    /// of `of_stopped`.
+    pub(super) async fn list(
+        &mut self,
+        label: Option<&str>,
+        of_stopped: &[&str],
+    ) -> Result<Listing, FetchError> {
+        let listing = self.fetch(label, of_stopped).await;
         if listing.is_err() {
             self.events = None;
         }
         listing
     }
 
-    async fn fetch(&mut self, label: Option<&str>) -> Result<Listing, FetchError> {
+    /// Adds the stopped containers with one of these labels to a listing.
+    async fn add_stopped(
+        &self,
+        members: &mut Vec<Json>,
+        labels: &[&str],
+        budget: &mut JsonBudget,
+    ) -> Result<(), FetchError> {
+        const STATES: [&str; 2] = ["exited", "created"];
+
+        for label in labels {
+            // A filter by status makes Docker and Podman list stopped containers too.
+            let response =
+                self.get_filtered(&json!({ "label": [label], "status": STATES })).await?;
+            for mut container in read_list(response, budget).await? {
+                if !STATES.iter().any(|state| container["State"] == *state) {
+                    continue;
+                }
+
+                container["State"] = containers::STOPPED.into();
+                members.retain(|known| known["Id"] != container["Id"]);
+                members.push(container);
+            }
+        }
+        Ok(())
+    }
+
+    async fn fetch(
+        &mut self,
+        label: Option<&str>,
+        of_stopped: &[&str],
+    ) -> Result<Listing, FetchError> {
         if self.events.is_none() {
             // Before the list, so that no event is missed in between.
             let filters =
@@ -114,7 +159,7 @@ impl Daemon {
         let response = self.get_filtered(&filters).await?;
         let is_podman = response.header("libpod-api-version").is_some();
         let mut budget = JsonBudget::for_listings();
-        let members = read_list(response, &mut budget).await?;
+        let mut members = read_list(response, &mut budget).await?;
         // Podman before version 6 lists no health status, but can filter by it.
         let mut unhealthy = Vec::new();
         if is_podman && members.iter().all(|container| container["Health"].is_null()) {
@@ -132,6 +177,7 @@ impl Daemon {
             && !networks::shows_same_machine(&all, &addresses, host_name().as_deref());
         let remote_networks =
             if is_remote { Some(self.reachable_networks(&mut budget).await?) } else { None };
+        self.add_stopped(&mut members, of_stopped, &mut budget).await?;
         let has_event = std::mem::take(&mut self.has_event);
         self.due = Instant::now() + if has_event { RECHECK_DELAY } else { RESYNC_INTERVAL };
 

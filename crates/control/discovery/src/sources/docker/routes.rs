@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_config::Config;
 use evenkeel_config::contribution::Contribution;
-use evenkeel_docker_labels::translate;
+use evenkeel_docker_labels::{sleep_labels, translate};
 use evenkeel_state::Registry;
 use tokio::time::{Instant, sleep, sleep_until};
 
@@ -121,7 +121,8 @@ impl DockerRoutes {
             if daemon.wait(remove).await {
                 return;
             }
-            match daemon.list(None).await {
+            let docker = self.config.as_ref().and_then(|config| config.docker.as_deref());
+            match daemon.list(None, docker.map_or(&[], sleep_labels)).await {
                 Ok(listing) => return self.listing = Some(listing),
                 Err(why) => self.report(vec![format!("containers cannot be listed: {why}")]),
             }

@@ -22,6 +22,10 @@ impl TargetSelector {
         failure: AttemptFailure,
         reason: Reason,
     ) -> RetryDecision {
+        if failure == AttemptFailure::Dial {
+            self.note_unreachable();
+        }
+
         let retry = &self.pool.config.retry;
         let failed = self.attempts.failed.saturating_add(1);
         let has_response = matches!(failure, AttemptFailure::Status(_));

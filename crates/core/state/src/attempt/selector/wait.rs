@@ -12,6 +12,7 @@ use evenkeel_health::MIN_TEST_INTERVAL;
 use evenkeel_types::Reason;
 
 use super::delays::ClientGone;
+use super::sleep::WakeRole;
 use super::{NextAttempt, TargetSelector, Waiter};
 use crate::attempt::lease::Lease;
 use crate::attempt::queue::{LeaseGrant, QueueEntry};
@@ -22,6 +23,10 @@ use crate::worker::Worker;
 
 /// No event tells when a container begins to listen, so held requests dial it again.
 const RESTART_DIAL_INTERVAL: Duration = Duration::from_millis(250);
+/// A browser that has waited this long for an application gets a page that reloads itself.
+const WAKING_PAGE_DELAY: Duration = Duration::from_secs(2);
+/// No event tells a waiting client that its pool has been removed.
+const START_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// A stranger's browser that has queued for this long gets a challenge. A short burst causes none.
 const CHALLENGE_DELAY: Duration = Duration::from_millis(250);
 
@@ -103,8 +108,8 @@ impl TargetSelector {
             None => {}
         }
 
-        if self.queued >= timeout + self.held() || live.waiting() >= self.pool.config.limits.pending
-        {
+        let is_full = self.held_s == 0 && live.waiting() >= self.pool.config.limits.pending;
+        if is_full || self.queued >= timeout + self.held() {
             return None;
         }
         self.pool.restart_expectation()
@@ -116,8 +121,15 @@ impl TargetSelector {
         reason: Reason,
         waiter: &mut Waiter<'_, impl Fn(Duration) -> S, impl FnMut(&mut Context<'_>) -> Poll<()>>,
     ) -> WaitOutcome {
+        if reason == Reason::NoTarget {
+            self.note_unreachable();
+        }
         if self.has_other_agents(waiter.worker) {
             return self.start_over(waiter.worker, None);
+        }
+        // A burst that has waited together may be more than `limits.pending`.
+        if reason == Reason::QueueFull && (self.pool.awaits_start() || self.held_s > 0) {
+            return self.wait(self.pool.hold(), self.pool.expected, waiter).await;
         }
         if let Some(expectation) = self.expectation_despite(reason) {
             return self.wait(self.pool.hold(), Some(expectation), waiter).await;
@@ -154,6 +166,14 @@ impl TargetSelector {
         expectation: Option<Expectation>,
         waiter: &mut Waiter<'_, impl Fn(Duration) -> S, impl FnMut(&mut Context<'_>) -> Poll<()>>,
     ) -> WaitOutcome {
+        if expectation.is_some_and(|expected| expected.cause == WaitCause::Sleep) {
+            self.reset_attempts();
+            if let Some(reason) = self.monitor_result() {
+                return WaitOutcome::Rejected(reason);
+            }
+            self.pool.live.sleep.note_waiting();
+        }
+
         let Waiter { worker, sleep, gone } = waiter;
         let begun = Instant::now();
         let limit = self.wait_limit(expectation);
@@ -230,6 +250,7 @@ impl TargetSelector {
             None => (self.pool.config.limits.queue_timeout + self.held(), Reason::QueueTimeout),
             Some(Expectation { cause, max_wait }) => match cause {
                 WaitCause::Pause => (self.extend_hold(max_wait), Reason::Paused),
+                WaitCause::Sleep => return self.start_limit(max_wait),
                 WaitCause::Agents => (max_wait + self.held(), Reason::QueueTimeout),
                 WaitCause::Lookup => (max_wait + self.held(), Reason::NoTarget),
                 WaitCause::Restart => {
@@ -241,6 +262,18 @@ impl TargetSelector {
             },
         };
         WaitLimit { time, rejection: Some(rejection) }
+    }
+
+    fn start_limit(&mut self, max_wait: Duration) -> WaitLimit {
+        let limit = self.extend_hold(max_wait);
+        let next_look = self.queued + START_POLL_INTERVAL;
+        if self.client.wake_role == WakeRole::Browser {
+            WaitLimit { time: WAKING_PAGE_DELAY, rejection: Some(Reason::Waking) }
+        } else if next_look < limit {
+            WaitLimit { time: next_look, rejection: None }
+        } else {
+            WaitLimit { time: limit, rejection: Some(Reason::StartFailed) }
+        }
     }
 
     fn held(&self) -> Duration {
@@ -258,7 +291,9 @@ impl TargetSelector {
             return WaitOutcome::Rejected(Reason::NoTarget);
         };
         // The pool's name may have passed to an unrelated container, whose route has the same name.
-        if cause == Some(WaitCause::Restart) && current.config.origin != self.pool.config.origin {
+        if matches!(cause, Some(WaitCause::Restart | WaitCause::Sleep))
+            && current.config.origin != self.pool.config.origin
+        {
             return WaitOutcome::Rejected(Reason::NoTarget);
         }
 

@@ -155,6 +155,7 @@ fn with_head(
         client,
         route_match,
         affinity_key,
+        prefers_html: original.prefers_html,
         ..Request::new(Method::Get, head)
     };
 

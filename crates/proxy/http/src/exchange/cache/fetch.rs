@@ -98,8 +98,12 @@ impl Exchange<'_> {
         fetched
     }
 
-    /// Fetches a response that no client waits for.
+    /// Fetches a response that no client waits for, unless that would wake an application.
     pub(super) fn fetch_for_later(&self, query: &CacheQuery<'_>, fill: Fill) {
+        if query.pool.awaits_start() {
+            return;
+        }
+
         let fill = Fill { is_background: true, ..fill };
         if let Some(permit) = self.detached_permit()
             && let Some(task) = self.shared_fetch(query, fill)

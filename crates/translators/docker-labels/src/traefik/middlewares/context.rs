@@ -10,6 +10,7 @@ use serde_json::Value as Json;
 use super::super::settings::{Settings, is_behind_balancer};
 use super::super::unsupported::Unsupported;
 use crate::containers::ContainerReader;
+use crate::sleep::SablierSelector;
 
 /// The same for all routers.
 pub(crate) struct Environment<'c> {
@@ -29,6 +30,8 @@ pub(crate) struct Effects {
     pub(crate) pool_keys: BTreeMap<String, Value>,
     /// The pools of authentication services, by name.
     pub(crate) pools: BTreeMap<String, ContributedPool>,
+    /// The containers that sleep with the router's pool.
+    pub(crate) sablier: Option<SablierSelector>,
     /// How the result differs from Traefik.
     pub(crate) differences: BTreeSet<(Status, String)>,
 }

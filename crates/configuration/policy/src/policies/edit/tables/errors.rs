@@ -46,8 +46,9 @@ impl ErrorPages {
             &format!("{}xx", status / 100),
         ];
 
-        // A challenge is no error, so the pages for its status would mislead.
-        let count = if reason == Some(Reason::Challenged) { 1 } else { keys.len() };
+        // A challenge or a start is no error, so the pages for its status would mislead.
+        let is_no_error = matches!(reason, Some(Reason::Challenged | Reason::Waking));
+        let count = if is_no_error { 1 } else { keys.len() };
         keys[..count]
             .iter()
             .find_map(|key| self.pages.iter().find(|(own, _)| own == key))

@@ -6,7 +6,7 @@ import { count } from "../../format";
 import { usePolled } from "../../polling";
 import { useFilter } from "../../parts/filter";
 import { type Column, WrappingTable } from "../../parts/table";
-import type { Tone } from "../../status";
+import { sleepWord, type Tone } from "../../status";
 import type { Change, Overview, Pool, Site, SiteGuard } from "../../types";
 import { DiffersFromFiles } from "../configuration";
 import { address as historyAddress } from "../history/period";
@@ -71,6 +71,9 @@ function serverHealth(site: Site, pools: Map<string, Pool>, { states }: Overview
   const text = `${available} of ${targets} up`;
 
   if (own.some((pool) => pool.paused || pool.maintenance)) return { text: own.some((pool) => pool.paused) ? "Paused" : "Maintenance", tone: "warn" };
+  if (own.every((pool) => pool.available > 0 || sleepWord(pool)) && own.some(sleepWord)) {
+    return { text: own.some((pool) => pool.sleep === "starting") ? "Starting" : "Asleep", tone: "idle" };
+  }
   if (own.some((pool) => pool.available === 0)) return { text, tone: "bad" };
   if (available < targets) return { text, tone: "warn" };
   // Without probes, nothing is known about a target before its first request.
