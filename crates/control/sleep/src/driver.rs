@@ -102,9 +102,16 @@ impl Driver {
 
         let pool = self.application.name();
         match (phase, is_running) {
-            (SleepPhase::Awake, false) => info!(pool, "the application has ended, so it sleeps"),
-            (SleepPhase::Asleep, true) => info!(pool, "someone else has started the application"),
+            (SleepPhase::Awake, false) => {
+                info!("pool {pool}: its application has ended, so it sleeps");
+            }
+            (SleepPhase::Asleep, true) => {
+                info!("pool {pool}: someone else has started its application");
+            }
             _ => {}
+        }
+        if !is_running {
+            self.state.stop_error = None;
         }
         self.machine.handle_check(is_running, uptime());
     }
@@ -114,8 +121,8 @@ impl Driver {
 
         let pool = self.application.name();
         match &result {
-            Ok(()) => info!(pool, "the application is awake"),
-            Err(error) => warn!(pool, "the application does not start: {error}"),
+            Ok(()) => info!("pool {pool}: its application is awake"),
+            Err(error) => warn!("pool {pool}: its application does not start: {error}"),
         }
         self.machine.handle_start(result.is_ok(), uptime());
         self.state.start_error = result.err().map(|error| error.to_string().into());
@@ -126,10 +133,10 @@ impl Driver {
 
         let pool = self.application.name();
         let result = if let Err(error) = &stopped {
-            warn!(pool, "the idle application does not stop: {error}");
+            warn!("pool {pool}: its idle application does not stop: {error}");
             StopResult::Failed
         } else {
-            info!(pool, "the idle application is asleep");
+            info!("pool {pool}: its idle application is asleep");
             presence::await_end(&self.context, changes).await
         };
         self.machine.handle_stop(result, uptime());
@@ -143,7 +150,7 @@ impl Driver {
             && self.machine.phase().is_stopped()
             && let Err(error) = switch::start(&self.context, &self.application).await
         {
-            warn!(pool = self.application.name(), "the application does not start: {error}");
+            warn!("pool {}: its application does not start: {error}", self.application.name());
         }
     }
 }

@@ -41,7 +41,7 @@ advice! {
     BreakerOpen BrokenAnswers ErrorShare TrialsFailed => "Read the target's log, and run `evenkeel status errors` to see the failed requests. The target is tried again automatically.";
     SlowAnswers TargetBusy => "Check the load of the target, or add targets.";
     Maintenance => "When the work is done, remove the site's key `maintenance` if it has one, and otherwise run `evenkeel maintenance off POOL`.";
-    StartFailed => "Mend what `evenkeel status` reports of the start, and run `evenkeel pool wake POOL`.";
+    StartFailed => "Mend the application or `sleep.start`, and run `evenkeel pool wake POOL`.";
     Paused => "Run `evenkeel pool resume POOL`.";
     Drained Disabled => "When the work is done, run `evenkeel target enable` or `evenkeel pool enable`. A server that drains itself must report that it is ready.";
     QueueFull QueueTimeout => "Raise the targets' `max_connections` or the pool's `limits`, or add targets. If crawlers or a few clients use the time, `limits.fair` serves the others first.";

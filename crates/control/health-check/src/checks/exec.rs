@@ -111,6 +111,8 @@ async fn execute(words: &[String], output_bytes: &mut Vec<u8>) -> Result<(), Pro
     let mut child = {
         let mut command = Command::new(program);
         command.args(arguments).stdin(Stdio::null()).process_group(0).kill_on_drop(true);
+        // systemd logs a warning for each `systemctl` that reports to it in our place.
+        command.env_remove("NOTIFY_SOCKET");
         command.stdout(writer.try_clone().map_err(failed)?).stderr(writer);
         // This drops our ends of the pipe.
         command.spawn().map_err(failed)?
