@@ -195,8 +195,10 @@ impl Sender {
         let Some(channel) = channels.find(|it| it.receiver.name == receiver) else { return };
 
         let now = uptime().as_secs();
-        if !delivered.is_empty() {
-            channel.tracker.handle_delivery(&delivered, now);
+        match &result {
+            _ if delivered.is_empty() => {}
+            Ok(()) => channel.tracker.handle_delivery(&delivered, now),
+            Err(_) => channel.tracker.handle_partial_delivery(&delivered, now),
         }
         match &result {
             Ok(()) => channel.tracker.reset_retries(),

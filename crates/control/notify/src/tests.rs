@@ -379,3 +379,38 @@ fn the_end_of_an_outage_that_a_maintenance_hides_says_so() {
         assert_eq!(sent, [(Begun, outage.message.clone()), (Ended, expected.to_owned())]);
     }
 }
+
+#[test]
+fn a_throttled_batch_continues_at_the_pace_of_its_receiver() {
+    const SITES: usize = 300;
+    const ACCEPTED: usize = 20;
+    let mut tracker = Tracker::default();
+    let mut begun = Vec::new();
+
+    // Half of the sites fail a second later, and so too briefly for a message of their own.
+    for now in 0..(SITES / ACCEPTED * 5) as u64 {
+        let failing = match now {
+            0 => SITES / 2,
+            1..=3 => SITES,
+            _ => 0,
+        };
+        let problems = (0..failing).map(|site| problem(Critical, &site.to_string()));
+        tracker.observe(problems.collect(), now);
+        accept_some(&mut tracker, ACCEPTED, now, &mut begun);
+    }
+    assert_eq!(begun.len(), SITES);
+}
+
+/// Delivers up to `limit` of the changes that are due, and notes the keys of the problems that begin.
+fn accept_some(tracker: &mut Tracker, limit: usize, now: u64, begun: &mut Vec<String>) {
+    let changes = tracker.poll(&[], now);
+    let (accepted, rest) = changes.split_at(changes.len().min(limit));
+    begun.extend(accepted.iter().filter(|it| it.event == Begun).map(|it| it.key.clone()));
+
+    if !rest.is_empty() {
+        tracker.handle_partial_delivery(accepted, now);
+        tracker.handle_failure(0, now);
+    } else if !accepted.is_empty() {
+        tracker.handle_delivery(accepted, now);
+    }
+}

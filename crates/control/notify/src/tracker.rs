@@ -107,6 +107,9 @@ struct Entry {
     /// How much longer than usual it must last before its first message.
     #[serde(skip)]
     delay_seconds: u64,
+    /// A message about it has been attempted, so it is sent however short it was.
+    #[serde(skip)]
+    is_announced: bool,
 }
 
 impl Tracker {
@@ -239,12 +242,21 @@ impl Tracker {
                 change.problem.message.push_str(&format!(" The fault may remain: {notice}"));
             }
         }
+        for change in &changes {
+            self.entries.entry(change.key.clone()).and_modify(|entry| entry.is_announced = true);
+        }
         changes.sort_by_key(|change| (change.event == Event::Ended, change.problem.severity));
         changes
     }
 
     pub(crate) fn handle_delivery(&mut self, changes: &[Change], now: u64) {
         self.rested_at = self.rested_at.max(now) + MESSAGE_INTERVAL_SECONDS;
+        self.handle_partial_delivery(changes, now);
+    }
+
+    /// Records the first changes of a batch whose rest has failed. The batch counts as one message, when
+    /// it is complete.
+    pub(crate) fn handle_partial_delivery(&mut self, changes: &[Change], now: u64) {
         self.reset_retries();
 
         for Change { key, event, problem, .. } in changes {
@@ -366,6 +378,7 @@ impl Entry {
             last_doubtful: 0,
             last_sent: now,
             delay_seconds: 0,
+            is_announced: false,
         }
     }
 
@@ -386,7 +399,7 @@ impl Entry {
     }
 
     fn is_confirmed(&self) -> bool {
-        self.since + self.delay_seconds + CONFIRM_SECONDS <= self.last_seen
+        self.is_announced || self.since + self.delay_seconds + CONFIRM_SECONDS <= self.last_seen
     }
 
     fn last_open(&self) -> u64 {
