@@ -74,3 +74,24 @@ fn option<'w>(words: &[&'w str], name: &str) -> Option<&'w str> {
     let (pairs, _) = words.as_chunks::<2>();
     pairs.iter().find(|[key, _]| *key == name).map(|[_, value]| *value)
 }
+
+/// Moves the limits of a TCP listener's routes to the listener, since such routes have none. That needs
+/// all routes that forward to have the same.
+pub(super) fn move_to_listener<'t>(
+    listener: &mut Table,
+    routes: impl Iterator<Item = &'t mut Table>,
+) {
+    let mut limits = Vec::new();
+    for route in routes {
+        let limit = route.take(key!("bandwidth"));
+        if route.has(key!("pool")) {
+            limits.push(limit);
+        }
+    }
+
+    if limits.windows(2).all(|pair| pair[0].pairs().eq(pair[1].pairs())) {
+        limits.iter().for_each(|limit| listener.extend(limit));
+    } else {
+        limits.iter().filter_map(Table::source).for_each(note_untranslated);
+    }
+}

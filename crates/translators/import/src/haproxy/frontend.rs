@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use super::bandwidth;
 use super::client_limit::ClientLimit;
 use super::conditions::Layer;
 use super::rules::RuleInterpreter;
@@ -90,17 +91,24 @@ pub(super) fn translate(
                 &mut timeouts_ms,
             )
         })?;
-        if proxy.is_http() {
-            listener
-                .table
-                .share_response_timeout(listener.routes.iter_mut().map(|route| &mut route.table));
-        } else if !listener.table.has(key!("idle_timeout")) {
-            timeouts_ms.extend(proxy.timeout_ms("client"));
-            listener.table.set_longest(key!("idle_timeout"), &timeouts_ms);
-        }
+        share_route_keys(proxy, &mut listener, timeouts_ms);
         draft.listen(listener);
     }
     Ok(())
+}
+
+/// Gives the listener what its routes have in common, or cannot have themselves.
+fn share_route_keys(proxy: &Proxy, listener: &mut Listener, mut timeouts_ms: Vec<(u64, Line)>) {
+    let routes = listener.routes.iter_mut().map(|route| &mut route.table);
+    if proxy.is_http() {
+        return listener.table.share_response_timeout(routes);
+    }
+
+    bandwidth::move_to_listener(&mut listener.table, routes);
+    if !listener.table.has(key!("idle_timeout")) {
+        timeouts_ms.extend(proxy.timeout_ms("client"));
+        listener.table.set_longest(key!("idle_timeout"), &timeouts_ms);
+    }
 }
 
 /// The lines and the addresses of each listener.

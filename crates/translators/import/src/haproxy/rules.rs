@@ -299,9 +299,7 @@ impl<'a> RuleInterpreter<'a> {
             match (action, holds) {
                 (_, Some(false)) => continue,
                 (["cache-use" | "cache-store", ..], _) => self.cache.add(line, holds),
-                (["set-bandwidth-limit", arguments @ ..], Some(true))
-                    if self.view.layer == Layer::Http =>
-                {
+                (["set-bandwidth-limit", arguments @ ..], Some(true)) => {
                     bandwidth::translate(proxy, line, arguments, &mut self.route);
                 }
                 (["set-bandwidth-limit", ..], _) => bandwidth::note_untranslated(line),

@@ -52,3 +52,22 @@ fn a_limit_that_is_not_translated_leaves_its_route_open() {
         assert!(has(Status::Required) && !has(Status::Closed), "{}", translation.toml);
     }
 }
+
+#[test]
+fn a_tcp_listener_gets_a_limit_that_applies_to_all_its_routes() {
+    let limit = "filter bwlim-out slow default-limit 1m default-period 1s\n\
+                 tcp-request content set-bandwidth-limit slow";
+    let original = |front: &str, back: &str| {
+        format!(
+            "defaults\nmode tcp\nfrontend in\nbind :2222\n{front}\n\
+             use_backend b if {{ src 10.0.0.0/8 }}\ndefault_backend a\n\
+             backend a\n{back}\nserver a 10.0.0.1:22\nbackend b\nserver b 10.0.0.2:22\n"
+        )
+    };
+    assert_complete(Haproxy, &original(limit, ""), &["bandwidth.client_download = \"1MiB\""]);
+
+    let translation = checked(Haproxy, &original("", limit)).0;
+    let has = |status| translation.notes.iter().any(|note| note.status == status);
+    assert!(has(Status::Required) && !has(Status::Closed), "{}", translation.toml);
+    assert!(!translation.toml.contains("client_download"), "{}", translation.toml);
+}
