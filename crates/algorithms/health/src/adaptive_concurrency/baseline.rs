@@ -105,7 +105,9 @@ impl Baseline {
     pub(super) fn end_measurement(&mut self) {
         let measured = std::mem::take(&mut self.measured);
 
-        if let Some(lowest) = self.lowest.as_mut().filter(|_| measured.responses > 0.0) {
+        if measured.responses > 0.0
+            && let Some(lowest) = &mut self.lowest
+        {
             let variation = self.variation.max(measured.variation());
             let error = (variation / measured.responses).sqrt();
             lowest.total_us = lowest.responses * measured.mean_us() * (1.0 + error);

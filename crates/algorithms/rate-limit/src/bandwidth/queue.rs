@@ -159,7 +159,10 @@ impl Queue {
             }
             Stage::Line => (total, missing(Some(&self.line), self.line_position)),
         };
-        let Some(rate) = rate.filter(|_| missing > 0) else { return Ok(()) };
+        let Some(rate) = rate else { return Ok(()) };
+        if missing == 0 {
+            return Ok(());
+        }
 
         let nanos = u64::try_from(missing / Amount::from(rate.get())).unwrap_or(u64::MAX);
         let wait = Duration::from_nanos(nanos.saturating_add(1));
