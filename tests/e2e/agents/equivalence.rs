@@ -18,7 +18,8 @@ use crate::support::start;
 use crate::udp::helpers::{UdpClient, socket_at};
 
 const SEED: u64 = 7;
-const RESETS: usize = 3;
+/// For each reset of the line, the last byte of the loopback address from which the agent returns.
+const ADDRESSES: [u8; 3] = [1, 2, 3];
 
 /// What went wrong for the clients of a run.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -143,10 +144,13 @@ fn run_traffic(program: Option<AgentProgram>) -> Faults {
         {
             let _over = StopGuard(&is_over);
             let mut random = SplitMix64::new(SEED);
-            for _ in 0..RESETS {
+            for address in ADDRESSES {
                 // An agent backs off if its tunnels last less than a second.
                 thread::sleep(Duration::from_millis(1500 + random.next_u64() % 300));
-                line.iter().for_each(|line| line.cut(true));
+                if let Some(line) = &line {
+                    line.set(|plan| plan.source = Some([127, 0, 0, address].into()));
+                    line.cut(true);
+                }
             }
             thread::sleep(Duration::from_millis(500));
         }
@@ -166,7 +170,7 @@ fn run_traffic(program: Option<AgentProgram>) -> Faults {
 
 #[test]
 #[ignore = "takes long"]
-fn traffic_over_a_line_with_resets_fares_as_with_a_listed_target() {
+fn traffic_over_a_line_with_resets_and_new_addresses_fares_as_with_a_listed_target() {
     for program in [None, Some(AgentProgram::Full), Some(AgentProgram::Small)] {
         assert_eq!(run_traffic(program), Faults::default(), "{program:?}");
     }

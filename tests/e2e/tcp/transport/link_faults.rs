@@ -60,8 +60,11 @@ fn assert_transfers(side: Side, way: &LinkFaults, bytes: u64) {
         let sent = sending.join().unwrap().map_err(|error| error.to_string());
         let _ = sender.send(received.and(sent));
     });
-    let fixture =
-        setup(server.addr(), side, LinkPlan { seed: 7, up: way.clone(), down: way.clone() });
+    let fixture = setup(
+        server.addr(),
+        side,
+        LinkPlan { seed: 7, up: way.clone(), down: way.clone(), source: None },
+    );
     let mut client = connect(fixture.entry);
     let mut writer = client.try_clone().unwrap();
     let sending = thread::spawn(move || {

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::io::{self, Read, Write};
-use std::net::{Ipv4Addr, Shutdown, SocketAddr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpListener};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
@@ -27,6 +27,8 @@ const MAX_QUEUED_CHUNKS: usize = 256;
 pub struct LinkPlan {
     /// Determines everything random, together with the connection's number and the direction.
     pub seed: u64,
+    /// The local address of new connections to a TCP server, which sees it as the other side's.
+    pub source: Option<IpAddr>,
     /// From the connecting side to the listening side.
     pub up: LinkFaults,
     /// From the listening side to the connecting side.
@@ -186,10 +188,16 @@ impl LinkShared {
         let mut state = self.lock();
         state.accepted += 1;
         let number = state.accepted;
+        let source = state.plan.source;
         drop(state);
         let shared = Arc::clone(self);
         thread::spawn(move || {
-            let Ok(far) = Stream::connect(&shared.to, Duration::from_secs(5)) else {
+            let timeout = Duration::from_secs(5);
+            let far = match (source, &shared.to) {
+                (Some(source), Addr::Tcp(to)) => Stream::connect_from(source, *to, timeout),
+                _ => Stream::connect(&shared.to, timeout),
+            };
+            let Ok(far) = far else {
                 near.reset_on_close();
                 return;
             };
