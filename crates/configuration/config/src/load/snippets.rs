@@ -236,6 +236,11 @@ mod tests {
         for (own, snippet, meant) in [
             ("health = '/up'", "health.rise = 5", both),
             ("health.rise = 5", "health = '/up'", both),
+            (
+                "health = '/up'",
+                "health = { check = 'http', path = '/a', port = 9, rise = 5 }",
+                both,
+            ),
             ("health = true", "health = '/up'", "health = true"),
             ("health = '/up'", "health = { check = 'redis', user = 'a' }", "health = '/up'"),
             ("health = '/up'", "health = { check = 'http', port = 9 }", "health = '/up'"),

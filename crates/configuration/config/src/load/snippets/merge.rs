@@ -142,8 +142,8 @@ fn join_lists(own: &mut Table, snippet: &Table, key: &str) -> Option<MergeHint> 
     })
 }
 
-/// `health = "/up"` describes a whole probe, and replaces a snippet's probe with all its keys. Only a
-/// snippet that has nothing but the timing of probes combines with it.
+/// `health = "/up"` describes a whole probe, and replaces a snippet's probe. The timing stays,
+/// since it depends on the server: a slow one would otherwise be found down.
 fn remove_other_probe(snippet: &mut Table) -> Option<MergeHint> {
     let table = POOL.health.name();
     let timing = [
@@ -156,7 +156,16 @@ fn remove_other_probe(snippet: &mut Table) -> Option<MergeHint> {
     ];
     let keys = snippet.get(table)?.data.as_table()?.members();
     let key = keys.iter().find(|key| !timing.contains(&key.name.as_str()))?.name.clone();
-    snippet.remove(table);
+
+    let others = keys.iter().map(|key| key.name.clone());
+    let others: Vec<String> = others.filter(|name| !timing.contains(&name.as_str())).collect();
+    let probe = snippet.table_mut(table);
+    for name in &others {
+        probe.remove(name);
+    }
+    if probe.members().is_empty() {
+        snippet.remove(table);
+    }
 
     Some(MergeHint {
         message: format!(
