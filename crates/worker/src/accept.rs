@@ -1,6 +1,7 @@
 //! The accept path of a worker: from a socket's accept queue, through admission, to the proxy for
 //! the listener's protocol.
 
+mod denied_challenge;
 mod hand_off;
 mod queue;
 mod quic;
@@ -393,15 +394,24 @@ impl WorkerContext {
             tls_info: None,
             proxy_header_info: None,
         };
+        let unserved = if reason == Reason::AddressDenied {
+            self.serve_only_challenge(listener, visit, stream)
+        } else {
+            Some((visit, stream))
+        };
+        let Some((visit, stream)) = unserved else { return };
         match protocol {
-            Protocol::Http => {}
-            Protocol::Tunnel => return self.tunnel.reject(&visit, &stream, reason),
+            Protocol::Http => self.track_rejection(self.http.reject(visit, stream, reason)),
+            Protocol::Tunnel => self.tunnel.reject(&visit, &stream, reason),
             Protocol::Tcp | Protocol::Udp | Protocol::Dns | Protocol::Dsr => {
-                return self.tcp.reject(&visit, &stream, reason);
+                self.tcp.reject(&visit, &stream, reason);
             }
         }
+    }
+
+    /// Runs a task that counts towards [`MAX_REJECTIONS`].
+    fn track_rejection(self: &Rc<Self>, rejection: impl Future<Output = ()> + 'static) {
         let shared = Rc::clone(self);
-        let rejection = self.http.reject(visit, stream, reason);
         self.rejections.set(self.rejections.get() + 1);
         self.track(async move {
             rejection.await;

@@ -26,21 +26,28 @@ pub(super) async fn choose(
     }
     let ClientHelloPeek::Tls { mut host, protocols } = peek_hello(hello) else { return None };
     host.iter_mut().for_each(|host| host.make_ascii_lowercase());
-    if protocols == [ACME_TLS_PROTOCOL]
-        && let Some(certificate) = challenges.tls(host.as_ref()?)
-    {
-        return Some(CertificateChoice::Challenge(certificate));
+    if protocols == [ACME_TLS_PROTOCOL] {
+        let is_unknown = host.is_some() && tls.automatic.is_some();
+        return challenge(&admitted.worker, hello).or(is_unknown.then_some(UNKNOWN));
     }
     tls.automatic.as_ref()?;
-    if protocols == [ACME_TLS_PROTOCOL] {
-        return Some(UNKNOWN);
-    }
     let has_sni = host.is_some();
     let host =
         host.or_else(|| local_ip(admitted, stream).map(|ip| ip.to_string())).unwrap_or_default();
     // Ends before the handshake's own timeout, so that the client gets an alert and the log a reason.
     let found = rt::timeout(tls.timeout / 10 * 9, find(tls, admitted, &host, has_sni)).await;
     found.unwrap_or(Some(MISSING))
+}
+
+/// The response to a pending TLS-ALPN-01 challenge, if the hello asks for one.
+pub(super) fn challenge(worker: &Worker, hello: &[u8]) -> Option<CertificateChoice> {
+    let ClientHelloPeek::Tls { host, protocols } = peek_hello(hello) else { return None };
+    if protocols != [ACME_TLS_PROTOCOL] {
+        return None;
+    }
+
+    let challenges = &worker.automatic_certificates.challenges;
+    challenges.tls(&host?.to_ascii_lowercase()).map(CertificateChoice::Challenge)
 }
 
 async fn find(

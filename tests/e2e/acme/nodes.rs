@@ -90,6 +90,25 @@ fn five_nodes_get_fifty_certificates_although_an_owner_dies_at_each_step() {
 }
 
 #[test]
+fn a_denied_address_gets_a_pending_challenge_and_nothing_else() {
+    let ca = ScriptedCa::start();
+    ca.state().held_step = Some("challenge");
+    let state = TempDir::new();
+    let config = site(&state, "names = 'a.example.com', issuers = 'ca'")
+        .add_listener("plain", "http", "app", "allow = ['192.0.2.0/24']")
+        .append(format!("{}challenges = 'http-01'", ca.issuer("ca")));
+    let proxy = launch(config).start();
+    ca.wait_calls("challenge", 1);
+
+    let get = |path: &str| Client::connect(proxy.listener_addr("plain")).get(path);
+    assert!(get("/.well-known/acme-challenge/token-0").text().starts_with("token-0."));
+    for path in ["/", "/.well-known/acme-challenge/other", "/.well-known/acme-challenge/token-0/.."]
+    {
+        assert_eq!(get(path).status_and_reason(), (403, "address-denied"));
+    }
+}
+
+#[test]
 fn each_node_answers_a_challenge_and_only_those_that_want_a_name_get_its_key() {
     let ca = ScriptedCa::start();
     let ports = [(); 3].map(|()| reserve_port());

@@ -221,6 +221,17 @@ fn tls_alpn_01_needs_no_client_certificate_and_admits_nobody() {
 
 #[test]
 #[ignore = "needs dig"]
+fn tls_alpn_01_passes_the_address_rules_of_a_listener() {
+    with_pebble(&USUAL, |world| {
+        let config = world.site("'example.com'", "challenges = 'tls-alpn-01'");
+        let proxy = start(config.listener("allow = ['192.0.2.0/24']"));
+        wait_state(&proxy, "example.com", "valid");
+        visit(&proxy, &world.client, "example.com").unwrap_err();
+    });
+}
+
+#[test]
+#[ignore = "needs dig"]
 fn dns_01_by_rfc_2136_follows_aliases_and_keeps_foreign_records() {
     with_pebble(&USUAL, |world| {
         let names = ["example.com", "*.example.com", "*.alias.example.com", "*.apps.example.com"];

@@ -56,7 +56,9 @@ pub use certificates::automatic::{
     AutomaticCertificates, AutomaticEntry, AutomaticMatch, AutomaticStatus, CertificateRequest,
     OrderCounts,
 };
-pub use certificates::challenges::{ChallengeGuard, ChallengeResponse, Challenges};
+pub use certificates::challenges::{
+    CHALLENGE_TIMEOUT, ChallengeGuard, ChallengeResponse, Challenges,
+};
 pub use certificates::commands::{
     CertificateAction, CertificateCommand, CertificateCommandError, CertificateCommands,
 };

@@ -119,6 +119,15 @@ impl HttpProxy {
         connection::reject(Rc::clone(&self.shared), client_info, client, reason)
     }
 
+    /// Like [`Self::reject`] for a denied address, but a request for a pending challenge gets its response.
+    pub fn serve_only_challenge(
+        &self,
+        client_info: ClientInfo,
+        client: Stream,
+    ) -> impl Future<Output = ()> + use<> {
+        plain_http::serve_only_challenge(Rc::clone(&self.shared), client_info, client)
+    }
+
     /// Responds to a client that has begun with plain HTTP on a port for TLS. `received` are its first
     /// bytes. Returns the reason for the end of the connection.
     pub fn redirect_to_tls(

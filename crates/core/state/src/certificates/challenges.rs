@@ -1,9 +1,13 @@
 //! The responses to pending ACME challenges, which listeners give to the CA.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use evenkeel_tls::Certificate;
+
+/// How long a client from a denied address has to request a challenge.
+pub const CHALLENGE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What proves control of a name.
 #[derive(Debug, Clone)]
@@ -53,6 +57,12 @@ impl Challenges {
     /// Whether none is pending.
     pub fn is_empty(&self) -> bool {
         self.0.load().is_empty()
+    }
+
+    /// The body of the response for a request with this path.
+    #[inline]
+    pub fn http_path(&self, path: &str) -> Option<String> {
+        self.http(path.strip_prefix("/.well-known/acme-challenge/")?)
     }
 
     /// The body of the response for a token.

@@ -1,11 +1,12 @@
-//! Responds to plain HTTP on a port for TLS, as a browser sends it for `name:8443`.
+//! Responds to one plain request of a client that is not served: on a port for TLS, as a browser sends it for
+//! `name:8443`, or from an address that the listener denies.
 
 use std::future::poll_fn;
 use std::rc::Rc;
 
 use evenkeel_http1::{FieldKind, Method, ParseProgress, ParseStatus, RequestHead, parse_request};
 use evenkeel_net::{Buffer, Stream, rt};
-use evenkeel_state::ClientInfo;
+use evenkeel_state::{CHALLENGE_TIMEOUT, ClientInfo};
 use evenkeel_types::Reason;
 
 use super::connection::respond_and_close;
@@ -22,7 +23,7 @@ pub(crate) async fn redirect_to_tls(
     mut received: Buffer,
 ) -> Reason {
     let timeout = client_info.view.http.settings.header_timeout;
-    let reading = read_location(&shared, &client_info, &stream, &mut received);
+    let reading = read_request(&shared, &client_info, &stream, &mut received, location_of);
     let location = rt::timeout(timeout, reading).await.flatten();
 
     let mut out = LocalResponse::new(&shared.buffers);
@@ -38,11 +39,37 @@ pub(crate) async fn redirect_to_tls(
     reason
 }
 
-async fn read_location(
+/// Rejects a client that the listener denies, unless it requests a pending challenge.
+pub(crate) async fn serve_only_challenge(
+    shared: Rc<WorkerContext>,
+    client_info: ClientInfo,
+    stream: Stream,
+) {
+    let mut received = shared.buffers.buffer();
+    let challenges = &client_info.worker.automatic_certificates.challenges;
+    let find = |request: &RequestHead<'_>| challenges.http_path(request.target);
+    let reading = read_request(&shared, &client_info, &stream, &mut received, find);
+    let response = rt::timeout(CHALLENGE_TIMEOUT, reading).await.flatten();
+
+    let mut out = LocalResponse::new(&shared.buffers);
+    let options = ResponseOptions::closing(&shared.clock);
+    let reason = if let Some(body) = response {
+        local::write_route_response(&mut out, 200, &body, options);
+        Reason::RouteResponse
+    } else {
+        local::write_error(&mut out, Reason::AddressDenied, options);
+        Reason::AddressDenied
+    };
+    respond_and_close(&shared, &client_info, stream, received, &out, reason).await;
+}
+
+/// Reads a head, and returns what `find` finds in it.
+async fn read_request(
     shared: &WorkerContext,
     client_info: &ClientInfo,
     stream: &Stream,
     received: &mut Buffer,
+    find: impl Fn(&RequestHead<'_>) -> Option<String>,
 ) -> Option<String> {
     let limits = request_limits(&client_info.view.http.settings);
     let mut progress = ParseProgress::new();
@@ -51,7 +78,7 @@ async fn read_location(
             let mut scratch = shared.scratch.borrow_mut();
             let parsed = parse_request(received.filled(), &limits, &mut progress, &mut scratch);
             if let ParseStatus::Complete(request) = parsed.ok()? {
-                return location_of(&request);
+                return find(&request);
             }
         }
         if received.is_full() || poll_fn(|cx| stream.poll_read(cx, received)).await.ok()? == 0 {

@@ -205,8 +205,7 @@ pub(super) fn hash_key(inputs: &[HashInput], ctx: &RequestContext<'_>) -> Option
 /// The response to a pending HTTP-01 challenge (RFC 8555 §8.3). Other tokens may be a target's own.
 #[inline]
 fn challenge_response(worker: &Worker, target: &RequestTarget<'_>) -> Option<String> {
-    let token = target.path.strip_prefix("/.well-known/acme-challenge/")?;
-    worker.automatic_certificates.challenges.http(token)
+    worker.automatic_certificates.challenges.http_path(&target.path)
 }
 
 /// The part of a local response that depends on the request.
