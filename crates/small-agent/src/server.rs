@@ -45,7 +45,7 @@ impl Server {
         };
 
         let direction = || RelayDirection::new(buffers, buffers.buffer(), None, true);
-        let timeouts = RelayTimeouts { idle: self.idle_timeout, abort_on_close: false };
+        let timeouts = RelayTimeouts { idle: self.idle_timeout, ..RelayTimeouts::default() };
         relay(&client, &server, direction(), direction(), timeouts, || {}).await;
     }
 

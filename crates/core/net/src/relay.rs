@@ -306,6 +306,9 @@ fn poll_write_throttled(
 pub struct RelayTimeouts {
     /// After this time without any bytes moved.
     pub idle: Option<Duration>,
+    /// Replaces `idle` when that expires for a relay that has carried data. Keep-alive probes then
+    /// end the relay if a peer is gone.
+    pub probed_idle: Option<Duration>,
     /// As soon as the client closes its side, even if the target is still sending.
     pub abort_on_close: bool,
 }
@@ -368,6 +371,7 @@ impl<'s> Relay<'s> {
         client.reset_on_drop(true);
         target.reset_on_drop(true);
         let mut idle_timer = timeout.idle.map(IdleTimer::new);
+        let mut probed_idle = timeout.probed_idle;
         let mut reported = up.moved() + down.moved();
         let mut first_ended = None;
         let mut ended_side: Option<Pin<Box<dyn Future<Output = ()> + '_>>> = None;
@@ -409,11 +413,20 @@ impl<'s> Relay<'s> {
                     return Poll::Ready(Err(reset));
                 }
             }
-            match &mut idle_timer {
-                Some(_) if up.is_throttled() || down.is_throttled() => Poll::Pending,
-                Some(idle_timer) => idle_timer.poll_expired(cx).map(|()| Err(Reason::IdleTimeout)),
-                None => Poll::Pending,
+            let Some(idle_timer) = &mut idle_timer else { return Poll::Pending };
+            if up.is_throttled() || down.is_throttled() {
+                return Poll::Pending;
             }
+
+            ready!(idle_timer.poll_expired(cx));
+            if client.received() + client.sent() > 0
+                && let Some(length) = probed_idle.take()
+            {
+                start_probes([client, target]);
+                *idle_timer = IdleTimer::new(length);
+                ready!(idle_timer.poll_expired(cx));
+            }
+            Poll::Ready(Err(Reason::IdleTimeout))
         })
         .await;
         if outcome.is_ok() {
@@ -432,6 +445,14 @@ impl<'s> Relay<'s> {
             }
         }
         outcome.map_or_else(|reason| reason, |()| first_ended.unwrap_or(Reason::Finished))
+    }
+}
+
+/// A stream in a tunnel has no socket. The tunnel has pings of its own.
+#[cold]
+fn start_probes(sides: [&Stream; 2]) {
+    for socket in sides.into_iter().filter_map(Stream::transport_socket) {
+        socket.set_probing(crate::Probing::Regular);
     }
 }
 

@@ -30,13 +30,16 @@ fn stream(socket: TcpStream) -> Stream {
 }
 
 fn run(client: TcpStream, target: TcpStream, idle: Option<Duration>) -> RelayOutcome {
+    run_with(client, target, RelayTimeouts { idle, ..RelayTimeouts::default() })
+}
+
+fn run_with(client: TcpStream, target: TcpStream, timeout: RelayTimeouts) -> RelayOutcome {
     rt::run_worker(async {
         let client = stream(client);
         let target = stream(target);
         let buffers = BufferPool::default();
         let up = RelayDirection::new(&buffers, buffers.buffer(), None, true);
         let down = RelayDirection::new(&buffers, buffers.buffer(), None, true);
-        let timeout = RelayTimeouts { idle, abort_on_close: false };
         let mut reported = (0, 0);
         let reason = relay(&client, &target, up, down, timeout, || {
             reported = (target.sent(), client.sent());
@@ -112,6 +115,34 @@ fn idle_relay_times_out() {
     let end = run(near_client, near_target, Some(Duration::from_millis(50)));
     assert_eq!(end.reason, Reason::IdleTimeout);
     assert!(started.elapsed() >= Duration::from_millis(50));
+}
+
+#[test]
+fn a_quiet_relay_is_probed_and_stays_open_unless_it_has_never_carried_data() {
+    const IDLE: Duration = Duration::from_millis(20);
+    let timeout = |probed_idle| RelayTimeouts {
+        idle: Some(IDLE),
+        probed_idle: Some(probed_idle),
+        abort_on_close: false,
+    };
+
+    let (_client, near_client) = pair();
+    let (_target, near_target) = pair();
+    let end = run_with(near_client, near_target, timeout(Duration::from_hours(1)));
+    assert_eq!(end.reason, Reason::IdleTimeout);
+
+    let (mut client, near_client) = pair();
+    let (_target, near_target) = pair();
+    let sockets = [&near_client, &near_target].map(|socket| socket.try_clone().unwrap());
+    client.write_all(b"query").unwrap();
+    let started = std::time::Instant::now();
+    let end = run_with(near_client, near_target, timeout(10 * IDLE));
+    assert_eq!(end.reason, Reason::IdleTimeout);
+    assert!(started.elapsed() >= 11 * IDLE);
+    for socket in sockets {
+        let time = rustix::net::sockopt::tcp_keepidle(&socket).unwrap();
+        assert_eq!(time, crate::Probing::Regular.times().0);
+    }
 }
 
 #[test]

@@ -91,6 +91,7 @@ pub(crate) async fn serve(
             let config = &admitted.view.config;
             let timeout = RelayTimeouts {
                 idle: config.idle_timeout(),
+                probed_idle: config.probed_idle_timeout(),
                 abort_on_close: config.abort_on_close,
             };
             let direction = |buffer| RelayDirection::new(&shared.buffers, buffer, None, true);

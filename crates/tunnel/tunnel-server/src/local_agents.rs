@@ -484,6 +484,6 @@ pub(crate) async fn relay_to_agent(
         return reject_handle.reject();
     }
     let down = RelayDirection::new(&buffers, first, None, true);
-    let timeouts = RelayTimeouts { idle: None, abort_on_close: false };
+    let timeouts = RelayTimeouts::default();
     relay(&requester, &stream, up, down, timeouts, || {}).await;
 }

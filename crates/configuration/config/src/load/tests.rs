@@ -539,6 +539,18 @@ fn every_default_is_a_valid_value() {
 }
 
 #[test]
+fn a_tcp_connection_may_be_silent_for_a_day_unless_a_timeout_is_written() {
+    let tcp = MINIMAL.replace("\"http\"", "\"tcp\"");
+    let written = tcp.replace("pool = ", "idle_timeout = '10m'\npool = ");
+
+    for (text, expected) in [(tcp, Some(Duration::from_hours(24))), (written, None)] {
+        let config = good(&text);
+        assert_eq!(config.listener("web").unwrap().probed_idle_timeout(), expected);
+        assert_eq!(config, good(&crate::to_toml(&config)));
+    }
+}
+
+#[test]
 fn all_problems_are_reported_together() {
     let text = "grace = 5\n[listener.web]\nbind = \"x\"\nprotocol = \"http\"\npool = \"nowhere\"\nwibble = 1\n[pool.app]\n";
     assert_eq!(

@@ -152,9 +152,11 @@ section! {
     /// A TCP connection, or an upgraded HTTP connection, is closed after this time (plus up to an
     /// eighth) without data in either direction. A UDP flow ends after this time without a
     /// datagram. Unless this key is set, that takes only 30 seconds if the flow's client has sent
-    /// nothing since the first reply, so that single exchanges do not use up the sockets.
-    /// Why this default: It is longer than the keep-alive intervals of database pools and SSH
-    /// (usually 1 to 5 minutes), and shorter than the two hours of TCP keep-alive.
+    /// nothing since the first reply, so that single exchanges do not use up the sockets. And a TCP
+    /// connection that has carried data then stays open for another day of silence, as long as both
+    /// machines answer keep-alive probes, so that a long query gets its result.
+    /// Why this default: It is longer than the intervals of most heartbeats (1 to 5 minutes), and
+    /// shorter than the two hours of TCP keep-alive.
     idle_timeout: Option<Duration> = keep(seconds(600)).zero_is("never"),
         print service::print_idle_timeout;
     /// Treat a client that half-closes its connection as gone: it leaves the queue, and its request
@@ -295,6 +297,12 @@ impl Listener {
             Service::Udp(udp) => udp.idle_timeout,
             Service::Tunnel(_) => None,
         }
+    }
+
+    /// How much longer than [`Self::idle_timeout`] a TCP connection may be silent while its peers live.
+    pub fn probed_idle_timeout(&self) -> Option<Duration> {
+        let is_default = matches!(&self.service, Service::Tcp(tcp) if !tcp.is_idle_timeout_set);
+        is_default.then_some(Duration::from_hours(24))
     }
 
     /// The settings for automatic certificates.

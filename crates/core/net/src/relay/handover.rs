@@ -25,6 +25,7 @@ const CLIENT: &str = "client";
 const TARGET: &str = "target";
 const FRAMES: &str = "relay.frames";
 const IDLE_TIMEOUT: &str = "relay.idle_us";
+const PROBED_IDLE_TIMEOUT: &str = "relay.probed_idle_us";
 const ABORT_ON_CLOSE: &str = "relay.abort_on_close";
 
 /// A relay that has arrived from the old process. The streams continue their byte counts.
@@ -77,6 +78,7 @@ impl<'s> Relay<'s> {
         down.websocket = record.get(FRAMES).map(WebSocketState::new);
         let timeout = RelayTimeouts {
             idle: record.duration(IDLE_TIMEOUT),
+            probed_idle: record.duration(PROBED_IDLE_TIMEOUT),
             abort_on_close: record.get(ABORT_ON_CLOSE).unwrap_or_default(),
         };
         Self::new(client, target, up, down, timeout)
@@ -137,6 +139,10 @@ impl<'s> Relay<'s> {
     fn pause(&mut self, mut record: HandoverRecord) -> Option<PausedRelay> {
         record.set_optional(FRAMES, self.down.websocket.as_ref().map(|state| &state.frames));
         record.set_optional(IDLE_TIMEOUT, self.timeout.idle.map(|idle| idle.as_micros()));
+        record.set_optional(
+            PROBED_IDLE_TIMEOUT,
+            self.timeout.probed_idle.map(|idle| idle.as_micros()),
+        );
         record.set(ABORT_ON_CLOSE, self.timeout.abort_on_close);
         let client = pause_side(CLIENT, self.client, &mut self.up, &mut record)?;
         let target = pause_side(TARGET, self.target, &mut self.down, &mut record)?;

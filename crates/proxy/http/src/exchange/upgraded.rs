@@ -31,7 +31,7 @@ impl Exchange<'_> {
         let target = &*source.target;
         target.probe(lease, Probing::Regular);
         let idle = timeouts.upgraded_idle(self.view.http.idle_timeout);
-        let timeout = RelayTimeouts { idle, abort_on_close: false };
+        let timeout = RelayTimeouts { idle, ..RelayTimeouts::default() };
         let [mut client_stream, mut target_stream] = [None, None];
         let client_stream = self.client.transport.upgraded(&mut client_stream);
         let target_stream = target.transport.upgraded(&mut target_stream);

@@ -47,6 +47,8 @@ pub struct TcpService {
     pub routes: Vec<Arc<Route>>,
     /// A connection without traffic in either direction is closed after this time; `None`: never.
     pub idle_timeout: Option<Duration>,
+    /// `idle_timeout` is written in the configuration, and so also closes connections whose peers live.
+    pub is_idle_timeout_set: bool,
 }
 
 /// HTTP in all supported versions.
@@ -171,6 +173,7 @@ pub(super) fn read<'a>(
                     None,
                 ),
                 idle_timeout: reader.get(LISTENER.idle_timeout),
+                is_idle_timeout_set: reader.has(LISTENER.idle_timeout),
             }))
         }
         Protocol::Udp => udp(named).map(Service::Udp),
@@ -338,8 +341,9 @@ pub(super) fn print_idle_timeout(listener: &Listener, out: &mut TableEntries) {
         return;
     }
     out.put(LISTENER.idle_timeout, &listener.idle_timeout());
-    // For UDP, writing the default value is not the same as leaving the key out.
-    let is_set = listener.udp().is_some_and(|udp| udp.is_idle_timeout_set)
+    // Except for HTTP, writing the default value is not the same as leaving the key out.
+    let is_set = matches!(&listener.service, Service::Tcp(tcp) if tcp.is_idle_timeout_set)
+        || listener.udp().is_some_and(|udp| udp.is_idle_timeout_set)
         || listener.dsr().is_some_and(|dsr| dsr.is_idle_timeout_set);
     if let Some(entry) = out.entry_mut(LISTENER.idle_timeout).filter(|_| is_set) {
         entry.is_default = false;
