@@ -32,8 +32,9 @@ pub(crate) struct DeployArgs {
     #[arg(long, value_name = "PATH")]
     pub(crate) health: Option<String>,
     /// How long the old targets, or a rolled-back canary, may take to finish; then their connections are closed
-    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = values::duration)]
-    pub(crate) drain_timeout: Duration,
+    /// [default: 30s, but up to 1h while an old target has a download or another request that will end]
+    #[arg(long, value_name = "TIME", value_parser = values::duration)]
+    pub(crate) drain_timeout: Option<Duration>,
     /// First send this share of the traffic, such as 10%, to the new targets, and roll back if they
     /// do worse than the old targets
     #[arg(long, value_name = "SHARE", value_parser = percent)]

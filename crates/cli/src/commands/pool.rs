@@ -1,6 +1,7 @@
 //! `evenkeel pool` and `evenkeel maintenance`: change the admin state of a whole pool.
 
 pub(crate) mod deploy;
+mod drain_deadline;
 mod old_targets;
 mod pause;
 mod wake;

@@ -45,6 +45,7 @@ fn target(address: &str, state: TargetState) -> Target {
         stale_reason: None,
         fault: None,
         in_flight: 0,
+        finite_requests: 0,
         requests: 0,
         connects: 0,
         connect_errors: 0,

@@ -120,6 +120,8 @@ pub struct TargetCounters {
     pub started: Counter,
     /// Leases given back; the difference is in flight.
     pub ended: Counter,
+    /// The leases in flight that [end by themselves](crate::Lease::set_finite).
+    pub(crate) finite: Counter,
     /// Requests sent over a pooled connection instead of a new one.
     pub reused: Counter,
     /// Bytes sent to the target.

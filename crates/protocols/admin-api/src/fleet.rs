@@ -90,13 +90,16 @@ pub struct FleetTraffic {
 }
 
 /// A target that cannot be stopped yet.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct BusyTarget {
     /// Its pool.
     pub pool: String,
     /// Its address.
     pub address: String,
+    /// Whether it has HTTP requests that end by themselves.
+    #[serde(default)]
+    pub has_finite_requests: bool,
 }
 
 /// The response of `GET fleet/config`.

@@ -185,6 +185,9 @@ pub struct Target {
     pub fault: Option<String>,
     /// Requests (HTTP) or connections (TCP) in flight.
     pub in_flight: u64,
+    /// The HTTP requests among them that end by themselves, unlike WebSockets and event streams.
+    #[serde(default)]
+    pub finite_requests: u64,
     /// Requests (HTTP) or connections (TCP) that were sent to it, including retries.
     pub requests: u64,
     /// Connections opened.

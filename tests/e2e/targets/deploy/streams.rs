@@ -115,3 +115,36 @@ fn a_download_after_a_request_to_the_old_target_is_not_cut() {
 
     assert_eq!(client.response("GET").body.len(), BYTES);
 }
+
+#[test]
+#[ignore = "takes long"]
+fn a_download_outlasts_the_drain_and_streams_do_not() {
+    let old = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let new = Origin::start("new");
+    let address = &old.local_addr().unwrap();
+    let proxy = start(Config::http().target(address).top_level("state_dir = 'state'"));
+    let begin = |request: &str, response: &str| {
+        let mut client = Client::connect(proxy.web());
+        client.send(format!("GET / HTTP/1.1\r\nhost: a\r\n{request}\r\n"));
+        let mut target = old.accept().unwrap().0;
+        assert!(std::io::Read::read(&mut target, &mut [0; 4096]).unwrap() > 0);
+        std::io::Write::write_all(&mut target, response.as_bytes()).unwrap();
+        wait_until("the response to begin", WAIT_TIMEOUT, || client.is_readable());
+        (client, target)
+    };
+
+    let upgrade = "connection: upgrade\r\nupgrade: websocket\r\n";
+    let _websocket = begin(upgrade, &format!("HTTP/1.1 101 Switching\r\n{upgrade}\r\n"));
+    let _events = begin("", "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\r\n:\n\n");
+    let (mut client, mut target) = begin("", "HTTP/1.1 200 OK\r\ncontent-length: 34\r\n\r\nx");
+    let counts = proxy.admin.target("app", address);
+    assert_eq!((counts.in_flight, counts.finite_requests), (3, 1));
+
+    let deploy = spawn_until(&proxy, format!("deploy app {new}"), "draining: 3");
+    for _ in 0..33 {
+        std::thread::sleep(Duration::from_secs(1));
+        std::io::Write::write_all(&mut target, b"x").unwrap();
+    }
+    assert_eq!(client.response("GET").body.len(), 34);
+    assert_eq!(deploy.wait_exit(WAIT_TIMEOUT).code(), Some(0));
+}

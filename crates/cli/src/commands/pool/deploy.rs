@@ -16,6 +16,7 @@ use evenkeel_admin_api::{
 use evenkeel_types::Reason;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use super::drain_deadline::{DrainDeadline, STREAM_TIMEOUT};
 use super::old_targets::{OldTargets, is_delisted};
 use crate::cli::{DeployArgs, GlobalArgs};
 use crate::client::{ApiClient, ChangeRequest};
@@ -55,7 +56,7 @@ pub(crate) fn run(global: &GlobalArgs, args: &DeployArgs) -> Result<Exit, CliErr
     if let Err(error) = switch(&mut nodes, args, &is_interrupted) {
         let mut results: String = nodes.iter_mut().filter_map(Node::abort).collect();
 
-        let deadline = Instant::now() + args.drain_timeout;
+        let deadline = DrainDeadline::new(Some(rollback_timeout(args)), Instant::now());
         for node in nodes.iter_mut().filter(|_| args.canary.is_some()) {
             if node.drain_canary(deadline, &is_interrupted).is_err() {
                 let _ = write!(results, "\n{}the canary may still be in use", node.prefix);
@@ -64,7 +65,7 @@ pub(crate) fn run(global: &GlobalArgs, args: &DeployArgs) -> Result<Exit, CliErr
         return Err(CliError { message: error.message + &results, ..error });
     }
 
-    let deadline = Instant::now() + args.drain_timeout;
+    let deadline = DrainDeadline::new(args.drain_timeout, Instant::now());
     for node in &mut nodes {
         node.drain_old(&mut old, deadline, &is_interrupted).map_err(|error| {
             let rest = "the new targets serve, but the old ones may still be in use";
@@ -79,6 +80,11 @@ pub(crate) fn run(global: &GlobalArgs, args: &DeployArgs) -> Result<Exit, CliErr
     }
 
     print_result(nodes.first().map_or(&args.pool, |node| &node.pool), &old)
+}
+
+/// A canary that has failed is not waited for.
+fn rollback_timeout(args: &DeployArgs) -> Duration {
+    args.drain_timeout.unwrap_or(STREAM_TIMEOUT)
 }
 
 fn print_result(pool: &str, old: &OldTargets) -> Result<Exit, CliError> {
@@ -141,7 +147,7 @@ fn switch(
         duration_ms: args.duration,
         min_requests: args.min_requests,
         allow_redirects: args.allow_redirects,
-        drain_timeout_ms: Some(args.drain_timeout.as_millis().try_into().unwrap_or(u32::MAX)),
+        drain_timeout_ms: Some(rollback_timeout(args).as_millis().try_into().unwrap_or(u32::MAX)),
     });
     let new = NewDeployment {
         targets: args.targets.iter().map(ToString::to_string).collect(),
@@ -281,7 +287,7 @@ impl Node {
     fn drain_old(
         &mut self,
         old: &mut OldTargets,
-        deadline: Instant,
+        deadline: DrainDeadline,
         is_interrupted: &AtomicBool,
     ) -> Result<(), CliError> {
         let replaced =
@@ -299,7 +305,7 @@ impl Node {
         &mut self,
         old: &mut OldTargets,
         replaced: &[String],
-        deadline: Instant,
+        deadline: DrainDeadline,
         is_interrupted: &AtomicBool,
     ) -> Result<(), CliError> {
         let mut closed_at: Option<Instant> = None;
@@ -330,8 +336,14 @@ impl Node {
                 return Err(CliError::failed(format!("still in flight on {}", sanitize(&busy))));
             }
 
-            if let (None, true, Some(own)) =
-                (closed_at, Instant::now() >= deadline, &self.deployment)
+            let has_requests = nodes.iter().flat_map(|node| &node.busy).any(|target| {
+                target.has_finite_requests
+                    && target.pool == self.pool
+                    && replaced.contains(&target.address)
+            });
+            if closed_at.is_none()
+                && deadline.has_passed(has_requests, Instant::now())
+                && let Some(own) = &self.deployment
             {
                 closed_at = Some(Instant::now());
                 let edit =
@@ -374,7 +386,7 @@ impl Node {
     /// Waits for the new targets that a rollback has removed.
     fn drain_canary(
         &mut self,
-        deadline: Instant,
+        deadline: DrainDeadline,
         is_interrupted: &AtomicBool,
     ) -> Result<(), CliError> {
         let Some(Deployment { mut targets, .. }) = self.deployment.take() else { return Ok(()) };
@@ -394,7 +406,7 @@ impl Node {
     fn drain(
         &mut self,
         old: &[String],
-        deadline: Instant,
+        deadline: DrainDeadline,
         is_interrupted: &AtomicBool,
     ) -> Result<(), CliError> {
         let mut closed_at: Option<Instant> = None;
@@ -419,7 +431,8 @@ impl Node {
                 return Err(CliError::failed(format!("{in_flight} still in flight")));
             }
 
-            if closed_at.is_none() && Instant::now() >= deadline {
+            let has_requests = left.iter().any(|target| target.finite_requests > 0);
+            if closed_at.is_none() && deadline.has_passed(has_requests, Instant::now()) {
                 closed_at = Some(Instant::now());
                 for target in left {
                     // It fails if the target has just finished. Otherwise, the timeout reports it.

@@ -27,6 +27,7 @@ pub(crate) fn seen(state: TargetState, in_flight: u64) -> ApiTarget {
         stale_reason: None,
         fault: None,
         in_flight,
+        finite_requests: 0,
         requests: 0,
         connects: 0,
         connect_errors: 0,

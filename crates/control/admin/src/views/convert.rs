@@ -88,6 +88,7 @@ pub(crate) fn target(pool: &Pool, target: &Target, history: &TrafficHistory) -> 
                 .then(|| format!("it is a second primary; only {used} is used"))
         }),
         in_flight: totals.in_flight,
+        finite_requests: target.live.finite_requests(),
         requests: totals.started,
         connects: totals.connects,
         connect_errors: totals.connect_errors,

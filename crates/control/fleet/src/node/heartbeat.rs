@@ -182,12 +182,16 @@ fn busy_targets(snapshot: &Snapshot) -> Vec<BusyTarget> {
         let idle = |status| matches!(status, Disabled | Draining | Leaving);
         for target in pool.targets.iter().filter(|target| idle(target.status())) {
             if target.live.in_flight() > 0 {
-                busy.push((pool.name().to_string(), target.address.to_string()));
+                busy.push(BusyTarget {
+                    pool: pool.name().to_string(),
+                    address: target.address.to_string(),
+                    has_finite_requests: target.live.finite_requests() > 0,
+                });
             }
         }
     }
 
     busy.sort();
     busy.truncate(MAX_BUSY_TARGETS);
-    busy.into_iter().map(|(pool, address)| BusyTarget { pool, address }).collect()
+    busy
 }

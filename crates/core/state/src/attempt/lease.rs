@@ -402,6 +402,15 @@ impl Lease {
         }
     }
 
+    /// Records whether this is an HTTP request that ends by itself, unlike a WebSocket or an event
+    /// stream. A deployment waits for such requests.
+    #[inline]
+    pub fn set_finite(&self, is_finite: bool) {
+        if self.flags.set(Flag::Finite, is_finite) != is_finite {
+            self.counters().finite.add(if is_finite { 1 } else { u64::MAX });
+        }
+    }
+
     /// Lets a queued request try again.
     fn wake_queue(&self) {
         if self.pool.live.waiting.load(SeqCst) > 0 {
@@ -612,6 +621,7 @@ impl Lease {
             self.leave_stage();
         }
         self.charge_running(|| false);
+        self.set_finite(false);
         self.counters().ended.add(1);
         self.pool.live.counters(self.worker).ended.add(1);
         if self.flags.has(Flag::TargetPermit) {

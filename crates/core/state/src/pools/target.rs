@@ -594,6 +594,11 @@ impl TargetLive {
         self.dsr.added_to(totals)
     }
 
+    /// The requests in flight that [end by themselves](crate::Lease::set_finite).
+    pub fn finite_requests(&self) -> u64 {
+        self.own_counters.iter().map(|counters| counters.finite.read()).sum()
+    }
+
     /// Like [`Self::totals`], for a comparison with later totals. Replies on older TCP connections stop
     /// counting, or they would hide that as many newer connections still wait for theirs.
     pub fn begin_measurement(&self) -> TargetTotals {

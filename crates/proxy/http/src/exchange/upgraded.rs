@@ -22,6 +22,7 @@ impl Exchange<'_> {
         let lease = source.lease;
         let buffers = &self.shared.buffers;
         lease.set_awaits_head(false);
+        lease.set_finite(false);
         if let Err(reason) = self.client.send_head(&response.head, buffers, timeouts.write()).await
         {
             return self.close_with(reason);

@@ -147,8 +147,9 @@ impl Delivery<'_, '_> {
             BlockedOn::Read | BlockedOn::Filter => WaitPhase::ResponseBody(moved),
         };
         if let Some(now) = self.clock.enter(waiting) {
-            let of_stream = (self.timeouts.event_idle())
-                .filter(|_| blocked == BlockedOn::Read && !awaits_upload && self.is_event_stream());
+            let awaits_event =
+                blocked == BlockedOn::Read && !awaits_upload && self.is_event_stream();
+            let of_stream = if awaits_event { self.timeouts.event_idle() } else { None };
             let timeout =
                 of_stream.unwrap_or_else(|| self.clock.timeout(waiting, &self.timeouts, now));
             self.client.set_deadline(now, timeout);
@@ -159,6 +160,9 @@ impl Delivery<'_, '_> {
             if let ResponseBody::Pool(pool) = self.source {
                 pool.lease.set_awaits_head(false);
                 pool.lease.record_partial_response();
+                if awaits_event {
+                    pool.lease.set_finite(false);
+                }
             }
             self.charge_running();
         }

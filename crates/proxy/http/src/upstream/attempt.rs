@@ -105,6 +105,7 @@ impl<'a> Attempt<'a> {
     ) -> Self {
         let AttemptContext { shared, lease, timeouts, drain, requester, request, expects_continue } =
             context;
+        lease.set_finite(true);
         let sent_before = target.transport.connection().mark();
         let received_before = target.transport.received();
         Self {

@@ -19,6 +19,8 @@ pub(super) enum Flag {
     ExcusesFailures,
     /// See [`Lease::end`](super::Lease::end).
     Ended,
+    /// See [`Lease::set_finite`](super::Lease::set_finite).
+    Finite,
 }
 
 #[derive(Debug, Default)]
