@@ -21,7 +21,6 @@ mod compile;
 mod contributions;
 mod deployments;
 mod events;
-mod expectation;
 mod failback;
 mod inheritance;
 mod membership;

@@ -21,6 +21,7 @@ pub(crate) mod shared_limit;
 pub(crate) mod sites;
 pub(crate) mod sleep;
 mod subset;
+pub(crate) mod supply;
 pub(crate) mod tables;
 pub(crate) mod target;
 pub(crate) mod timeout_history;

@@ -14,8 +14,8 @@ use parking_lot::Mutex;
 
 use crate::atomic::AtomicU64;
 use crate::pools::agent_kinds::AgentSlots;
-use crate::pools::expectation::PoolSupply;
 use crate::pools::pool::{Canary, FailOpen, KnownSubsets, Pool, SubsetInfo, TargetSlot};
+use crate::pools::supply::PoolSupply;
 use crate::pools::tables::Members;
 use crate::pools::target::Target;
 
@@ -131,6 +131,7 @@ impl Pool {
         let supply = PoolSupply {
             config: &self.config,
             admin_state: self.admin_state,
+            sleep_phase: self.sleep.as_ref().map(|sleep| sleep.phase),
             targets: &targets,
             has_choice: !tiers.iter().all(Table::is_empty),
             has_lost_agents: false,
@@ -145,6 +146,7 @@ impl Pool {
             target_slots: targets.iter().map(|target| TargetSlot::of(target)).collect(),
             slots: if self.config.affinity.is_some() { slots.collect() } else { IdMap::default() },
             live: Arc::clone(&self.live),
+            sleep: self.sleep.clone(),
             clients: self.clients.clone(),
             cookies: self.cookies.clone(),
             header_hash_table: self

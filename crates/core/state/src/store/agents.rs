@@ -9,8 +9,8 @@ use evenkeel_balance::HashKey;
 use evenkeel_config::{Discovery, DiscoverySource, Pool, Target};
 use evenkeel_types::{AgentId, PoolName, TargetAddr};
 
-use super::expectation::AGENT_RECONNECT_TIMEOUT;
 use super::{PoolState, RoutingState};
+use crate::pools::supply::AGENT_RECONNECT_TIMEOUT;
 
 /// How long an endpoint's own pool is kept without agents. If one returns in time, the counters
 /// continue.

@@ -17,10 +17,10 @@ use evenkeel_types::{
 use parking_lot::Mutex;
 
 use super::agents::{Vacancy, headroom_of, uses_headroom};
-use super::expectation::PoolSupply;
 use super::{CompiledListener, PoolState, RoutingState, TargetState};
 use crate::pools::agent_kinds::AgentSlots;
 use crate::pools::pool::{Canary, FailOpen, Pool, PoolAdminState, TargetSlot};
+use crate::pools::supply::PoolSupply;
 use crate::pools::tables::Members;
 use crate::pools::target::{StaleAddresses, Target, TargetOrigin};
 use crate::select::dns_selection::DnsPools;

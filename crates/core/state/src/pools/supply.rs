@@ -10,7 +10,7 @@ use crate::pools::target::{Target, TargetStatus};
 
 /// How long requests for an endpoint wait after its last agent has gone. An agent that lost its
 /// connection is back within this time.
-pub(super) const AGENT_RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const AGENT_RECONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// As long as a start waits for names.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// A client may have to wait for a stop, a start and readiness, each within `sleep.timeout`. The fourth is
@@ -18,20 +18,20 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 const SLEEP_STEPS: u32 = 4;
 
 /// What a new version of a pool knows about its targets.
-pub(super) struct PoolSupply<'p> {
-    pub(super) config: &'p evenkeel_config::Pool,
-    pub(super) admin_state: PoolAdminState,
-    pub(super) sleep_phase: Option<SleepPhase>,
-    pub(super) targets: &'p [Arc<Target>],
+pub(crate) struct PoolSupply<'p> {
+    pub(crate) config: &'p evenkeel_config::Pool,
+    pub(crate) admin_state: PoolAdminState,
+    pub(crate) sleep_phase: Option<SleepPhase>,
+    pub(crate) targets: &'p [Arc<Target>],
     /// Whether any target may be chosen.
-    pub(super) has_choice: bool,
+    pub(crate) has_choice: bool,
     /// Its last agent has just disconnected.
-    pub(super) has_lost_agents: bool,
+    pub(crate) has_lost_agents: bool,
 }
 
 impl PoolSupply<'_> {
     /// The expectation that lasts as long as this version.
-    pub(super) fn expectation(&self) -> Option<Expectation> {
+    pub(crate) fn expectation(&self) -> Option<Expectation> {
         let (cause, max_wait) = if self.admin_state.holds_requests() {
             (WaitCause::Pause, Duration::from_secs(self.admin_state.pause_s.into()))
         } else if self.admin_state.is_enabled()
