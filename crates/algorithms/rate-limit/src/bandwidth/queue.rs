@@ -160,7 +160,7 @@ impl Queue {
             Stage::Line => (total, missing(Some(&self.line), self.line_position)),
         };
         let Some(rate) = rate else { return Ok(()) };
-        if missing == 0 {
+        if missing <= 0 {
             return Ok(());
         }
 
