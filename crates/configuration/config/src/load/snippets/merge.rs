@@ -235,9 +235,10 @@ mod tests {
 
     #[test]
     fn a_short_form_replaces_another_probe_in_any_of_its_snippets() {
-        for (health, other) in
-            [("'/up'", "other"), ("'/up'", "quick"), ("'/up'", "path"), ("true", "path")]
-        {
+        let with_timeout = "{ check = 'http', path = '/up', timeout = '250ms' }";
+        assert_eq!(probe("'/up'", "['quick']"), probe(with_timeout, "[]"));
+
+        for (health, other) in [("'/up'", "other"), ("'/up'", "path"), ("true", "path")] {
             let with_timing = probe(health, "['timing']");
             assert_ne!(with_timing, probe(health, "[]"));
 
