@@ -320,6 +320,22 @@ fn it_follows_what_someone_else_does() {
 }
 
 #[test]
+fn a_request_right_after_a_failed_probe_starts_it() {
+    let app = App::new(true);
+    let health = "health = { check = 'http', path = '/healthz', interval = '100ms', fall = 1 }";
+    let proxy = start(app.config(HOUR).pool(health));
+
+    for _ in 0..3 {
+        assert_eq!(get(proxy.web()).status, 200);
+        app.kill();
+        wait_until("the probe", WAIT_TIMEOUT, || {
+            proxy.admin.target("app", &*app.origin()).state != TargetState::Up
+        });
+    }
+    assert_eq!(get(proxy.web()).status, 200);
+}
+
+#[test]
 fn probes_that_find_it_stopped_raise_no_alarm() {
     let app = App::new(true);
     let proxy = start(

@@ -1,9 +1,16 @@
 //! What a client means to a pool with `sleep`.
 
+use std::time::Duration;
+
 use evenkeel_http1::Head;
 use evenkeel_types::{AgentKind, Reason};
 
 use super::TargetSelector;
+use crate::pools::expectation::{Expectation, WaitCause};
+use crate::pools::sleep::SleepPhase;
+
+/// Longer than the pause between two checks of an application, and one check.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a client does about an application that sleeps.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -53,6 +60,15 @@ impl TargetSelector {
         if self.pool.sleep.is_some() && self.client.wake_role != WakeRole::Monitor {
             self.pool.live.sleep.note_unreachable();
         }
+    }
+
+    /// Probes can find an application down before its task has noticed that it has ended. The client
+    /// waits for that task's check, as for a lookup.
+    pub(super) fn expected_check(&self) -> Option<Expectation> {
+        let is_awake = self.pool.sleep.as_ref()?.phase == SleepPhase::Awake;
+        let may_wait = self.client.wake_role != WakeRole::Monitor && self.queued < CHECK_TIMEOUT;
+        (is_awake && may_wait && self.pool.admin_state.is_enabled())
+            .then_some(Expectation { cause: WaitCause::Lookup, max_wait: CHECK_TIMEOUT })
     }
 
     /// What a monitor gets instead of waiting for the application.

@@ -155,6 +155,13 @@ impl TargetSelector {
             return Some(expected);
         }
 
+        if reason == Reason::NoTarget
+            && last_failure.is_none()
+            && let Some(expected) = self.expected_check()
+        {
+            return Some(expected);
+        }
+
         // The only container of a subset is not listed while it restarts.
         let lacks_target = matches!(reason, Reason::NoTarget | Reason::NoMatchingTarget);
         if lacks_target { self.expected_restart(last_failure) } else { None }
