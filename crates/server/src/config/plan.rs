@@ -4,11 +4,13 @@ use evenkeel_admin::ApiRejection;
 use evenkeel_admin_api::Plan;
 use evenkeel_config::{Change, Config, Hints};
 use evenkeel_net::task::spawn_blocking;
+use evenkeel_state::Snapshot;
 
 use crate::balancer::Balancer;
 use crate::config::check::unwritable;
+use crate::config::file_watcher::run_in_background;
 use crate::config::impact::{effects, summary, wider_access};
-use crate::config::reload_error::ReloadError;
+use crate::config::reload_error::{ReloadError, no_thread};
 use crate::config::{mounts, warnings};
 
 /// What applying a configuration would change, or why it would be rejected.
@@ -20,22 +22,31 @@ pub(crate) async fn dry_run(
     balancer.check_fleet(config)?;
     balancer.lifecycle()?.check(config).await?;
 
-    let now = balancer.registry.snapshot();
+    // With thousands of sites this takes seconds, during which probes and `/health` must go on.
+    let (now, config, hints) = (balancer.registry.snapshot(), config.clone(), hints.clone());
+    let described = run_in_background(move || describe(&now, &config, &hints)).await;
+    let mut plan = described.ok_or_else(no_thread)??;
+
+    plan.warnings.splice(..0, mount_warnings(balancer).await);
+    Ok(plan)
+}
+
+fn describe(now: &Snapshot, config: &Config, hints: &Hints) -> Result<Plan, ReloadError> {
     let bad_already = unwritable(&now.config);
     let mut rejected = unwritable(config);
     rejected.retain(|one| !bad_already.contains(one));
     if !rejected.is_empty() {
         let lines: Vec<_> = rejected.into_iter().map(|(_, message)| message).collect();
-        return Err(ApiRejection::from(ReloadError::File(lines.join("; "))));
+        return Err(ReloadError::File(lines.join("; ")));
     }
 
     let running = now.running_config();
     let changes = evenkeel_config::diff(&running, config);
     Ok(Plan {
         summary: summary(&running, config, &changes),
-        effects: effects(&now, &now.with_deployed(config)),
+        effects: effects(now, &now.with_deployed(config)),
         wider_access: wider_access(&now.base, config),
-        warnings: [mount_warnings(balancer).await, warnings::of_plan(&now, config)].concat(),
+        warnings: warnings::of_plan(now, config),
         ..of_changes(&changes, hints)
     })
 }

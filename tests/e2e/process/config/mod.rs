@@ -2,7 +2,8 @@
 
 pub(crate) mod encodings;
 pub(crate) mod invalid;
-pub(crate) mod listener_changes;
+pub(crate) mod large_plans;
+mod listener_changes;
 mod planned_moves;
 pub(crate) mod reload;
 pub(crate) mod rollback;
