@@ -5,6 +5,7 @@ mod errors;
 pub(crate) mod history;
 pub(crate) mod nagios;
 
+use std::collections::HashSet;
 use std::io::IsTerminal;
 use std::thread;
 use std::time::Duration;
@@ -253,15 +254,19 @@ fn pools(client: &mut ApiClient, args: &cli::Status) -> Result<Vec<Pool>, PageEr
     Ok(pools)
 }
 
+/// The targets of these pools, in one call. A pool that has gone meanwhile has none.
 fn targets_of<'p>(
     client: &mut ApiClient,
     pools: impl IntoIterator<Item = &'p Pool>,
 ) -> Result<Vec<Target>, ApiError> {
-    let mut all = Vec::new();
-    for pool in pools {
-        all.extend(client.read_or_default::<Vec<Target>>(&targets_path(&pool.name))?);
+    let names: HashSet<&str> = pools.into_iter().map(|pool| pool.name.as_str()).collect();
+    if names.len() > 1 {
+        let mut all: Vec<Target> = client.read(&format!("{PREFIX}/targets"))?;
+        all.retain(|target| names.contains(target.pool.as_str()));
+        return Ok(all);
     }
-    Ok(all)
+
+    names.iter().next().map_or(Ok(Vec::new()), |name| client.read_or_default(&targets_path(name)))
 }
 
 fn overview(

@@ -83,9 +83,11 @@ pub(super) fn of_targets_in_use(
     let has_failed = |pool: &&Pool| {
         slow.failed.iter().any(|request| request.pool == pool.name && request.detail.is_some())
     };
+    let mut failed = targets_of(client, pools.iter().filter(has_failed))?;
     let mut text = String::new();
     for pool in pools.iter().filter(has_failed) {
-        let mut targets = targets_of(client, [pool])?;
+        let mut targets: Vec<_> =
+            failed.extract_if(.., |target| target.pool == pool.name).collect();
         // In such a pool, the overview already lists all that are not up.
         let is_listed = pool.available + pool.standby < pool.targets || pool.stale > 0;
         targets.retain(|target| !target.standby && (!is_listed || target.state == TargetState::Up));

@@ -46,7 +46,7 @@ fn process() -> FakeApi {
                     .to_owned()
             }
             "GET /api/v1/pools" => format!("[{},{}]", pool("app", 1), pool("api", 2)),
-            "GET /api/v1/pools/app/targets" => {
+            "GET /api/v1/pools/app/targets" | "GET /api/v1/targets" => {
                 format!("[{},{}]", target("10.0.0.1:80", TargetState::Up), target("10.0.0.2:80", TargetState::Down))
             }
             "GET /api/v1/certificates" => {
@@ -143,6 +143,16 @@ fn a_pool_that_a_reload_took_away_meanwhile_is_left_out() {
     // The pool `api` is in the list, but no longer exists when its targets are requested.
     let text = page_of(&["targets"]).unwrap();
     assert_eq!(text.lines().count(), 3, "{text}");
+}
+
+#[test]
+fn the_targets_of_all_pools_take_one_call() {
+    let (api, args) = (process(), parse_args(&["targets"]));
+    let text =
+        page(&mut api.client(), Some(StatusView::Targets), &args, TableStyle::of_stdout()).unwrap();
+
+    assert!(text.contains("10.0.0.2:80"), "{text}");
+    assert_eq!(api.lines(), ["GET /api/v1/pools", "GET /api/v1/targets"]);
 }
 
 #[test]
