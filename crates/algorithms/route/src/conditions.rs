@@ -11,6 +11,7 @@ use std::str::FromStr;
 use evenkeel_types::{Regex, RegexError};
 
 use crate::path::canonical::hex;
+use crate::path::loose::LoosePath;
 use crate::pattern::{HostMatcher, HostPattern, PathPattern, PathRank};
 pub use constraint::{Constraint, Predicate};
 
@@ -131,9 +132,9 @@ pub trait Request {
     fn random(&self) -> u32 {
         0
     }
-    /// Whether regular expressions are also tried on the decoded path.
-    fn is_decoded(&self) -> bool {
-        false
+    /// The decoded path, if regular expressions are also tried on that.
+    fn decoded_path(&self) -> Option<&[u8]> {
+        None
     }
     /// Whether the table passes over the route with this index, even if it matches.
     fn skips(&self, _route: usize) -> bool {
@@ -359,15 +360,19 @@ impl Alternative<'_> {
     pub(crate) fn rest_matches(self, request: &impl Request) -> bool {
         self.path.is_none_or(|path| {
             path.matches_regex(request.path())
-                || request.is_decoded() && path.matches_decoded(request.path())
+                || request.decoded_path().is_some_and(|decoded| path.matches_decoded(decoded))
         }) && self.host.is_none_or(|host| !host.is_regex() || host.matches(request.host()))
             && self.when.further_match(request)
             && self.when.meets_constraints(request)
     }
 
     /// The same for a server that ignores letter case and a final slash.
-    pub(crate) fn rest_matches_loosely(self, request: &impl Request) -> bool {
-        self.path.is_none_or(|path| path.matches_regex_loosely(request.path()))
+    pub(crate) fn rest_matches_loosely(
+        self,
+        request: &impl Request,
+        loose: &LoosePath<'_>,
+    ) -> bool {
+        self.path.is_none_or(|path| path.matches_regex_loosely(loose))
             && Self { path: None, ..self }.rest_matches(request)
     }
 

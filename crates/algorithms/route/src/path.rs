@@ -9,6 +9,7 @@
 pub(crate) mod canonical;
 pub(crate) mod case;
 pub(crate) mod file;
+pub(crate) mod loose;
 pub(crate) mod spellings;
 pub(crate) mod variants;
 

@@ -6,11 +6,12 @@ use std::str::FromStr;
 use evenkeel_types::{CaptureGroups, Regex, RegexError};
 
 use crate::path::RequestPath;
-use crate::path::case::{any_lower_case, caseless_hash};
+use crate::path::case::caseless_hash;
+use crate::path::loose::LoosePath;
 use crate::path::spellings::{
     canonical_segment, for_lower_case, unescaped_segment, with_path_spellings,
 };
-use crate::path::variants::{decoded_text, with_single_slashes};
+use crate::path::variants::with_single_slashes;
 use crate::path_regex::literal_prefix_segments;
 use crate::whole_folders::WholeFolders;
 
@@ -342,9 +343,10 @@ impl PathPattern {
     /// Whether it matches this canonical path for a server that decodes it, and ignores letter case
     /// and a final slash.
     pub fn matches_loosely(&self, path: &str) -> bool {
-        self.entries()
-            .iter()
-            .any(|entry| entry.matches_segments_loosely(path) && entry.matches_regex_loosely(path))
+        let loose = LoosePath::new(path);
+        self.entries().iter().any(|entry| {
+            entry.matches_segments_loosely(path) && entry.matches_regex_loosely(&loose)
+        })
     }
 
     /// Whether it lists its paths, without a wildcard or a regular expression.
@@ -397,9 +399,8 @@ impl PathPattern {
     }
 
     /// Whether its regular expression matches the decoded path, as `\s` matches a space.
-    pub(crate) fn matches_decoded(&self, path: &str) -> bool {
-        let decoded = decoded_text(&with_single_slashes(path));
-        self.regex.as_ref().is_some_and(|regex| regex.matches(&decoded))
+    pub(crate) fn matches_decoded(&self, decoded: &[u8]) -> bool {
+        self.regex.as_ref().is_some_and(|regex| regex.matches(decoded))
     }
 
     fn matches_segments(&self, path: &str) -> bool {
@@ -433,16 +434,10 @@ impl PathPattern {
     }
 
     /// The part of [`Self::matches_loosely`] that the table does not look up.
-    pub(crate) fn matches_regex_loosely(&self, path: &str) -> bool {
-        let Some(regex) = &self.regex else { return true };
-        let matches = |regex: &Regex, path: &str| {
-            let path = with_single_slashes(path);
-            regex.matches(path.as_bytes())
-                || (path.contains('%') && regex.matches(&decoded_text(&path)))
-        };
-
-        let lower_case = self.lower_case_regex.as_deref().unwrap_or(regex);
-        matches(regex, path) || any_lower_case(path, |path| matches(lower_case, path))
+    pub(crate) fn matches_regex_loosely(&self, path: &LoosePath<'_>) -> bool {
+        self.regex
+            .as_ref()
+            .is_none_or(|regex| path.matches(regex, self.lower_case_regex.as_deref()))
     }
 
     /// Whether it can loosely match a path in lower case and without a final slash that it does not

@@ -41,8 +41,8 @@ impl Constraint {
 }
 
 fn matches_decoded(when: &RouteConditions, request: &impl Request) -> bool {
-    request.is_decoded()
-        && when.path.as_ref().is_some_and(|path| path.matches_decoded(request.path()))
+    let pattern_and_path = when.path.as_ref().zip(request.decoded_path());
+    pattern_and_path.is_some_and(|(pattern, decoded)| pattern.matches_decoded(decoded))
         && when.matches_apart_from_path(request)
         && when.meets_constraints(request)
 }

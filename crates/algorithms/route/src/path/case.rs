@@ -24,7 +24,7 @@ pub(crate) fn caseless_hash(segment: &[u8]) -> u64 {
 }
 
 /// Whether `test` holds for the path in lower case, as it is or without its final slash.
-pub(crate) fn any_lower_case(path: &str, test: impl Fn(&str) -> bool) -> bool {
+pub(crate) fn any_lower_case(path: &str, mut test: impl FnMut(&str) -> bool) -> bool {
     let mut stack = [0; STACK_BYTES];
     let mut heap = Vec::new();
     let buffer = stack.get_mut(..path.len()).unwrap_or_else(|| {

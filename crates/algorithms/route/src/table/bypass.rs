@@ -10,7 +10,9 @@ use crate::conditions::Request;
 use crate::path::RequestPath;
 use crate::path::canonical::lenient_variant;
 use crate::path::case::has_one_reading;
-use crate::path::variants::{is_ambiguous, may_traverse, path_variants};
+use crate::path::variants::{
+    decoded_text, is_ambiguous, may_traverse, path_variants, with_single_slashes,
+};
 use crate::pattern::{PathPattern, PathRank};
 
 /// A request that takes one route, while some targets read its path as that of another. `None`
@@ -145,7 +147,8 @@ impl RouteTable {
         taken: Option<usize>,
         is_bypass: &dyn Fn(PathBypass) -> bool,
     ) -> Result<(), Reason> {
-        let other = self.find(&VariantRequest { request, path, is_decoded: true });
+        let decoded = decoded_text(&with_single_slashes(path));
+        let other = self.find(&VariantRequest { request, path, decoded: Some(&decoded) });
         let taken = self.route_of(taken);
         let is_bypassed = other != taken
             && other != self.find(&VariantRequest::new(request, path))
@@ -225,12 +228,12 @@ impl RouteTable {
 struct VariantRequest<'r, R> {
     request: &'r R,
     path: &'r str,
-    is_decoded: bool,
+    decoded: Option<&'r [u8]>,
 }
 
 impl<'r, R> VariantRequest<'r, R> {
     fn new(request: &'r R, path: &'r str) -> Self {
-        Self { request, path, is_decoded: false }
+        Self { request, path, decoded: None }
     }
 }
 
@@ -259,8 +262,8 @@ impl<R: Request> Request for VariantRequest<'_, R> {
         self.request.client()
     }
 
-    fn is_decoded(&self) -> bool {
-        self.is_decoded
+    fn decoded_path(&self) -> Option<&[u8]> {
+        self.decoded
     }
 
     fn random(&self) -> u32 {

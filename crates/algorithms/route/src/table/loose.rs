@@ -6,6 +6,7 @@ use super::bypass::PathBypass;
 use super::{OrderLevel, PathNode, PathTree, RouteTable, folded};
 use crate::conditions::{Precedence, Request};
 use crate::path::case::caseless_hash;
+use crate::path::loose::LoosePath;
 use crate::pattern::{MAX_HOST_BYTES, next_segment};
 
 impl RouteTable {
@@ -26,6 +27,7 @@ impl RouteTable {
         let mut lookup = LooseLookup {
             table: self,
             request,
+            path: LoosePath::new(request.path()),
             precedence: found.map(|entry| self.alternative(entry).precedence()),
             taken,
             is_bypass,
@@ -57,6 +59,7 @@ type Rank = (Precedence, Reverse<usize>);
 struct LooseLookup<'s, R> {
     table: &'s RouteTable,
     request: &'s R,
+    path: LoosePath<'s>,
     /// That of the entry for the path as it is.
     precedence: Option<Precedence>,
     /// The request's route.
@@ -92,7 +95,7 @@ impl<R: Request> LooseLookup<'_, R> {
             let precedence = Some(route.precedence());
             if precedence <= self.precedence
                 || request.skips(index)
-                || !route.rest_matches_loosely(request)
+                || !route.rest_matches_loosely(request, &self.path)
             {
                 continue;
             }

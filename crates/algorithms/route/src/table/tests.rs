@@ -541,6 +541,21 @@ fn an_encoded_slash_is_fine_where_it_makes_no_difference() {
 }
 
 #[test]
+fn an_escaped_path_is_decoded_once_for_any_number_of_expressions() {
+    let allocations = |count: usize| {
+        let guarded = (0..count).map(|number| when("", &format!(r"~.*\.secret{number}")));
+        let table = RouteTable::build(&guarded.chain([when("", "")]).collect::<Vec<_>>());
+        let request = make_request("h", "/projects/Group%2Fname%20a/files");
+        let route = || assert_eq!(table.route(&request, |_| true), Ok(Some(count)));
+
+        // The first match of an expression allocates its cache.
+        route();
+        allocation_counter::measure(route).count_total
+    };
+    assert_eq!(allocations(100), allocations(1));
+}
+
+#[test]
 fn an_order_comes_before_specificity() {
     let order = |order, path| RouteConditions { order: Some(order), ..when("", path) };
     let routes = [when("h", "/a/b"), order(2, "/a/**"), order(1, "/a/c/**")];
