@@ -142,7 +142,7 @@ impl DraftConfig {
     /// The originals follow all symbolic links, and we only those that stay in their root.
     pub(crate) fn note_links(&self, source: &dyn Source) {
         let mut searched = BTreeSet::new();
-        for Route { table, .. } in self.listeners.iter().flat_map(Listener::all_routes) {
+        for Route { table, .. } in self.listeners.iter().flat_map(Listener::written_routes) {
             if let Some(root) = table.string(key!("files.root"))
                 && let Some(line) = table.line(key!("files.root"))
                 && searched.insert(root.to_owned())
@@ -260,6 +260,11 @@ impl Listener {
     /// Those of its sites, and its own.
     pub(crate) fn all_routes(&self) -> Vec<Route> {
         self.sites.iter().flat_map(Site::expanded).chain(self.routes.iter().cloned()).collect()
+    }
+
+    /// The routes as they are written. Unlike [`Self::all_routes`], it copies none for each host of a site.
+    fn written_routes(&self) -> impl Iterator<Item = &Route> {
+        self.sites.iter().flat_map(|site| &site.routes).chain(&self.routes)
     }
 
     pub(crate) fn routes_mut(&mut self) -> impl Iterator<Item = &mut Route> {

@@ -176,7 +176,7 @@ impl RequestSet {
     pub(crate) fn rank(&self) -> evenkeel_route::RouteConditions {
         let others = self.texts.keys().filter(|field| **field > Field::Path);
         evenkeel_route::RouteConditions {
-            host: self.written(&Field::Host).and_then(|host| host.parse().ok()),
+            host: self.host_pattern(),
             path: self.written(&Field::Path).and_then(|path| path.parse().ok()),
             methods: self.methods.clone(),
             from: self.from.iter().map(|net| (net.addr(), net.prefix_len())).collect(),
@@ -185,6 +185,11 @@ impl RequestSet {
                 .collect(),
             ..evenkeel_route::RouteConditions::default()
         }
+    }
+
+    /// Its condition for the host, as a route has it.
+    pub(crate) fn host_pattern(&self) -> Option<HostPattern> {
+        self.written(&Field::Host)?.parse().ok()
     }
 
     /// The simplest way to write a condition.

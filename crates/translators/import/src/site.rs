@@ -174,7 +174,7 @@ impl Site {
 
     /// A host that a route names gets a certificate of its own, so the route needs the site's issuer.
     fn add_host_keys(&self, route: &mut Route) {
-        let patterns = route.when.rank().host;
+        let patterns = route.when.host_pattern();
         let mut hosts = patterns.iter().flat_map(HostPattern::entries);
         if hosts.any(|host| CertificateName::new(&host.to_string()).is_some()) {
             route.table.extend(&self.keys);

@@ -11,6 +11,7 @@ mod kept;
 mod notes;
 mod set_ups;
 mod settings;
+mod size;
 mod switching;
 mod validity;
 

@@ -7,6 +7,7 @@ use std::net::SocketAddr;
 use super::{DraftConfig, Listener, Pool, Protocol};
 use crate::pattern::Pattern;
 use crate::request_set::Field;
+use crate::site::host_pattern;
 use crate::statement::{Line, Status};
 
 const NOTE: &str = "a request that returns to its listener gets 508; name the final target instead";
@@ -24,10 +25,13 @@ impl DraftConfig {
 impl Listener {
     /// The lines of the targets that lead back to this listener.
     pub(super) fn looping_targets<'p>(&self, pools: &'p [Pool]) -> Vec<&'p Line> {
-        let routes = self.all_routes();
         let used: BTreeSet<_> =
-            routes.iter().filter_map(|route| route.table.string(key!("pool"))).collect();
-        let hosts = routes.iter().filter_map(|route| route.when.texts.get(&Field::Host));
+            self.written_routes().filter_map(|route| route.table.string(key!("pool"))).collect();
+        let of_sites: Vec<_> =
+            self.sites.iter().flat_map(|site| &site.hosts).map(|host| host_pattern(host)).collect();
+        let of_routes =
+            self.written_routes().filter_map(|route| route.when.texts.get(&Field::Host));
+        let hosts = of_routes.chain(&of_sites);
         // A name without a dot is more likely that of another container.
         let hosts = hosts.map(Pattern::example).filter(|host| host.contains('.')).collect();
 
