@@ -129,7 +129,7 @@ pub(crate) struct KnownSubsets {
     pub(crate) size: usize,
 }
 
-/// A pool, or a [subset](Pool::narrowed_to) of one. Never changes within a snapshot.
+/// A pool, or a [subset](Pool::subset()) of one. Never changes within a snapshot.
 #[derive(Debug)]
 pub struct Pool {
     /// A number from 0 up that stays the same across reloads.
