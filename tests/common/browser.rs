@@ -1,8 +1,8 @@
 //! A client that keeps cookies and follows redirects.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
-use std::net::SocketAddr;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
 
 use evenkeel_testkit::{Client, Response, Stream, TlsClient, WAIT_TIMEOUT, read_response};
 
@@ -20,6 +20,9 @@ pub struct Browser {
     /// The URLs of the last visit.
     pub trail: Vec<String>,
 }
+
+/// A WebSocket to a target that echoes.
+pub struct OpenSocket(TcpStream);
 
 impl Browser {
     pub fn new(proxy: SocketAddr) -> Self {
@@ -72,6 +75,28 @@ impl Browser {
 
     /// `line` has the method and the target.
     pub fn send(&mut self, line: &str, fields: &str) -> Response {
+        self.send_with_body(line, fields, "")
+    }
+
+    /// Sends a form.
+    pub fn post(&mut self, path: &str, fields: &str, body: &str) -> Response {
+        let fields = format!("accept: text/html\r\ncontent-length: {}\r\n{fields}", body.len());
+        self.send_with_body(&format!("POST {path}"), &fields, body)
+    }
+
+    /// Only without `tls`.
+    #[track_caller]
+    pub fn open_websocket(&self) -> OpenSocket {
+        let fields = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
+                      sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
+        let mut stream = TcpStream::connect(self.proxy).unwrap();
+        stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+        stream.write_all(self.head("GET /", fields).as_bytes()).unwrap();
+        assert_eq!(read_response(&mut stream, "GET").unwrap().status, 101);
+        OpenSocket(stream)
+    }
+
+    fn head(&self, line: &str, fields: &str) -> String {
         let (scheme, host) = self.origin.split_once("://").unwrap();
         let mut cookies = self.cookies.clone();
         if line.contains("/logout") {
@@ -84,10 +109,14 @@ impl Browser {
             format!("cookie: {}\r\n", pairs.join("; "))
         };
 
-        let request = format!(
+        format!(
             "{line} HTTP/1.1\r\nhost: {host}\r\nx-forwarded-proto: {scheme}\r\n{cookie}{fields}\r\n"
-        );
-        let response = self.exchange(host, &request);
+        )
+    }
+
+    fn send_with_body(&mut self, line: &str, fields: &str, body: &str) -> Response {
+        let (_, host) = self.origin.split_once("://").unwrap();
+        let response = self.exchange(host, &(self.head(line, fields) + body));
 
         for (_, set) in response.headers.iter().filter(|(name, _)| name == "set-cookie") {
             let (name, value) = set.split(';').next().unwrap().split_once('=').unwrap();
@@ -114,5 +143,22 @@ impl Browser {
         let mut stream = tls.connect(stream, host).unwrap();
         stream.write_all(request.as_bytes()).unwrap();
         read_response(&mut stream, method).unwrap()
+    }
+}
+
+impl OpenSocket {
+    /// Returns false if a close frame arrives instead of the echo.
+    pub fn echoes(&mut self) -> bool {
+        let mut echo = [0; 3];
+        self.0.write_all(b"\x81\x81\0\0\0\0a").unwrap();
+        self.0.read_exact(&mut echo).unwrap();
+        echo == *b"\x81\x01a"
+    }
+
+    #[track_caller]
+    pub fn wait_for_close(&mut self) {
+        let mut frame = [0];
+        self.0.read_exact(&mut frame).unwrap();
+        assert_eq!(frame, [0x88]);
     }
 }

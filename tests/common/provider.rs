@@ -1,6 +1,6 @@
 //! An OpenID provider that logs everyone in at once, and sends whatever a test wants.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::SystemTime;
@@ -35,6 +35,22 @@ pub struct State {
     pub last_id_token: String,
     codes: HashMap<String, HashMap<String, String>>,
     pub issuer: String,
+    pub refresh: RefreshTokens,
+}
+
+/// The provider rotates its refresh tokens.
+#[derive(Default)]
+pub struct RefreshTokens {
+    /// How long tokens last. Without it, there are no refresh tokens.
+    pub lifetime_s: Option<u64>,
+    /// Makes the tokens longer by so many bytes.
+    pub padding: usize,
+    /// If set, refresh tokens need the scope `offline_access`, and a trial of it gets this error.
+    pub offline_answer: Option<&'static str>,
+    pub is_disabled: bool,
+    pub spent: HashSet<String>,
+    /// How often a spent token has been sent again.
+    pub reused: usize,
 }
 
 impl Provider {
@@ -50,6 +66,7 @@ impl Provider {
             last_id_token: String::new(),
             codes: HashMap::new(),
             issuer: String::new(),
+            refresh: RefreshTokens::default(),
         }));
 
         let shared = Arc::clone(&state);
@@ -119,7 +136,7 @@ impl State {
                 )
             }
             "/authorize" if failing.is_none() => return self.authorize(parameters),
-            "/token" => self.redeem(head, &self::parameters(body)),
+            "/token" if failing.is_none() => self.redeem(head, &self::parameters(body)),
             "/userinfo" if head.header("authorization") == Some("Bearer access") => {
                 (200, self.edited("userinfo", json!({ "sub": "7" })))
             }
@@ -133,7 +150,12 @@ impl State {
     fn authorize(&mut self, asked: HashMap<String, String>) -> (u16, String, String) {
         let code = format!("code/{}", self.paths.len());
         let own = json!({ "code": code, "state": asked["state"], "iss": self.issuer });
-        let own = self.edited("callback", own);
+        let mut own = self.edited("callback", own);
+        if asked.get("prompt").is_some_and(|prompt| prompt == "none")
+            && let Some(error) = self.refresh.offline_answer
+        {
+            own["error"] = error.into();
+        }
 
         let pair = |(name, value): (&String, &Value)| {
             format!("{name}={}", value.as_str().unwrap().replace('/', "%2F").replace(' ', "+"))
@@ -170,6 +192,15 @@ impl State {
             return (401, json!({ "error": "invalid_client" }));
         }
 
+        if let Some(token) = form.get("refresh_token") {
+            let is_new = self.refresh.spent.insert(token.clone());
+            self.refresh.reused += usize::from(!is_new);
+            if !is_new || self.refresh.is_disabled {
+                return (400, json!({ "error": "invalid_grant" }));
+            }
+            return (200, self.issue(&client, None, true));
+        }
+
         let Some(asked) = self.codes.remove(&form["code"]) else {
             return (400, json!({ "error": "invalid_grant" }));
         };
@@ -178,15 +209,27 @@ impl State {
             (&asked["redirect_uri"], 43)
         );
 
+        let may_refresh =
+            self.refresh.offline_answer.is_none() || asked["scope"].contains("offline_access");
+        (200, self.issue(&client, Some(&asked["nonce"]), may_refresh))
+    }
+
+    fn issue(&mut self, client: &str, nonce: Option<&str>, may_refresh: bool) -> Value {
         let own = json!({
-            "iss": self.issuer, "aud": client, "sub": "7", "nonce": asked["nonce"],
+            "iss": self.issuer, "aud": client, "sub": "7", "nonce": nonce,
             "iat": now(), "exp": now() + 600,
             "email": "anna@a.test", "email_verified": true, "groups": ["editors"],
         });
         let token = self.sign(&self.edited("claims", own));
         self.last_id_token.clone_from(&token);
-        let own = json!({ "id_token": token, "access_token": "access", "token_type": "Bearer" });
-        (200, self.edited("response", own))
+        let mut own =
+            json!({ "id_token": token, "access_token": "access", "token_type": "Bearer" });
+        if may_refresh && let Some(seconds) = self.refresh.lifetime_s {
+            own["expires_in"] = seconds.into();
+            own["refresh_token"] =
+                format!("{}{}", self.paths.len(), "r".repeat(self.refresh.padding)).into();
+        }
+        self.edited("response", own)
     }
 
     pub fn sign(&self, claims: &Value) -> String {

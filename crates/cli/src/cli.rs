@@ -16,6 +16,7 @@ mod import;
 mod log;
 #[cfg(test)]
 mod manual_tests;
+pub(crate) mod password;
 mod pool;
 mod status;
 mod tail;
@@ -184,6 +185,8 @@ pub(crate) enum CliCommand {
     /// Translate the configuration of another balancer, and list what could not be translated
     #[command(after_help = import::EXAMPLES)]
     Import(ImportArgs),
+    /// Add a user to a password file, change a password, or remove a user
+    Password(password::PasswordArgs),
     /// Renew, revoke, import or export a certificate, or trust the local CA
     #[command(subcommand, after_help = certificate::EXAMPLES)]
     Certificate(CertificateCommand),

@@ -15,6 +15,7 @@ pub(crate) mod log;
 pub(crate) mod node;
 pub(crate) mod one_line;
 pub(crate) mod origin;
+pub(crate) mod password;
 pub(crate) mod pool;
 pub(crate) mod route;
 pub(crate) mod status;

@@ -68,6 +68,7 @@ fn run(cli: Cli) -> Result<Exit, CliError> {
         CliCommand::Origin(origin) => commands::origin::run(origin),
         CliCommand::Check(check) => commands::config::check::run(&global, &check),
         CliCommand::Import(import) => commands::config::import::run(&import),
+        CliCommand::Password(args) => commands::password::run(&args),
         CliCommand::Certificate(command) => commands::certificate::run(&global, &command),
         CliCommand::Doctor(of) => commands::config::doctor::run(of),
         CliCommand::Explain(args) => commands::config::explain::run(&global, &args),

@@ -159,12 +159,13 @@ reasons! {
     TokenEarly "token-early" [401] "The token is not valid yet.";
     TokenMisdirected "token-misdirected" [401] "The token comes from another issuer, or is meant for another service.";
     ClaimsMissing "claims-missing" [403] "The token lacks claims that the route requires.";
-    LoginResponded "login-responded" [401] "The login responded itself, with a redirect to or from its provider, or for a logout.";
+    LoginResponded "login-responded" [401] "The login responded itself, with its form, a redirect or a logout.";
     LoginRequired "login-required" [401] "The route requires a login, and the request has no valid session.";
     LoginDenied "login-denied" [403] "The user is logged in, but the route does not admit this user.";
     LoginClaimMissing "login-claim-missing" [403] "The login provider has not sent a claim that the route requires.";
     LoginEmailUnverified "login-email-unverified" [403] "The route requires an e-mail address that the login provider has verified.";
     LoginRefused "login-refused" [403] "The login was cancelled, or its provider has refused it.";
+    LoginCrossSite "login-cross-site" [403] "The login form was sent from another site, or the browser blocks cookies.";
     LoginMismatch "login-mismatch" [400] "The response of the login provider belongs to no login that this browser has begun. Cookies may be blocked.";
     TargetRejected "target-rejected" [401] "A target has responded with a status in the route's ban_on. This appears only as the cause of a ban.";
     RouteFull "route-full" [503] "The route has reached max_requests.";

@@ -56,6 +56,16 @@ impl Rate {
         Self { count: if count == 0 { 1 } else { count }, unit: UNITS[0] }
     }
 
+    /// A rate of `count` per minute; 0 counts as 1.
+    pub const fn per_minute(count: u32) -> Self {
+        Self { unit: UNITS[1], ..Self::per_second(count) }
+    }
+
+    /// A rate of `count` per hour; 0 counts as 1.
+    pub const fn per_hour(count: u32) -> Self {
+        Self { unit: UNITS[2], ..Self::per_second(count) }
+    }
+
     /// How many requests, in [`Rate::window`].
     pub const fn count(&self) -> u32 {
         self.count

@@ -155,7 +155,8 @@ impl HostPattern {
         }
     }
 
-    pub(crate) fn is_regex(&self) -> bool {
+    /// Whether it is a regular expression. For a list, that is about its first entry.
+    pub fn is_regex(&self) -> bool {
         matches!(self.matcher, HostMatcher::Regex(_))
     }
 

@@ -8,7 +8,7 @@ use crate::table::TableStyle;
 pub(super) const GROUPS: &[(&str, &[&str])] = &[
     ("Serve", &["run", "http", "tcp", "udp", "files"]),
     ("Try it out", &["demo", "origin"]),
-    ("Prepare a configuration", &["check", "explain", "replay", "import", "doctor"]),
+    ("Prepare a configuration", &["check", "explain", "replay", "import", "password", "doctor"]),
     (
         "Inspect a running balancer",
         &["status", "health", "top", "tail", "history", "log", "notify"],

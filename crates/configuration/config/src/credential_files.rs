@@ -15,7 +15,7 @@ use crate::{Config, Listener, Secret, SecretSource, Service, TunnelService};
 /// A file as the configuration names it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum CredentialFile {
-    /// `basic_auth.users`.
+    /// The `users` of `basic_auth` or of a login.
     Users(PathBuf),
     /// A token of agents or of the admin API.
     Token(PathBuf),
@@ -58,10 +58,14 @@ impl Config {
     /// The files whose changes take effect without a reload.
     pub fn credential_files(&self) -> BTreeSet<CredentialFile> {
         let routes = self.listeners.iter().flat_map(|listener| listener.routes());
-        let of_routes = routes
-            .filter_map(|route| route.policies.access_control.basic_auth.as_ref()?.file.as_ref());
+        let of_routes = routes.flat_map(|route| {
+            let guards = &route.policies.access_control;
+            let of_login = guards.login.iter().flat_map(|login| &login.provider.file);
+            guards.basic_auth.iter().flat_map(|auth| &auth.file).chain(of_login)
+        });
+        let of_logins = self.logins.iter().flat_map(|login| &login.file);
         let of_docker = self.docker.iter().flat_map(|docker| &docker.users_files);
-        let users = of_routes.chain(of_docker.map(|(file, _)| file));
+        let users = of_routes.chain(of_logins).chain(of_docker.map(|(file, _)| file));
 
         let tunnels = self.listeners.iter().filter_map(|listener| listener.tunnel());
         let of_agents = tunnels.flat_map(|tunnel| {
@@ -91,6 +95,12 @@ impl Config {
                 let file = file.path().to_string_lossy();
                 for listener in &mut self.listeners {
                     is_changed |= set_users(listener, &file, users);
+                }
+                for login in &mut self.logins {
+                    if let Some(new) = login.with_users(&file, users) {
+                        *login = Arc::new(new);
+                        is_changed = true;
+                    }
                 }
                 let is_outdated =
                     |(name, own): &(String, Arc<Users>)| *name == file && own != users;

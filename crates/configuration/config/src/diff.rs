@@ -339,7 +339,11 @@ impl Changes {
                 self.compare_tables(&old.tables(), &wanted, &wanted, 0);
 
                 if old != new && self.list.len() == before {
-                    self.push(format!("login.{}: a secret or its authorities changed", new.name));
+                    let what = match old.users == new.users {
+                        true => "a secret or its authorities",
+                        false => "its users",
+                    };
+                    self.push(format!("login.{}: {what} changed", new.name));
                 }
             }
             (None, Some(new)) => self.push(format!("login.{} added", new.name)),

@@ -9,7 +9,8 @@ use evenkeel_schema::values::credentials::{HIDDEN, before_credential, is_credent
 /// lead to the text, without positions in lists.
 pub(crate) fn visible_start<'t>(path: &[&str], text: &'t str) -> Option<&'t str> {
     match path {
-        [.., "basic_auth", "hashes", _]
+        [.., "basic_auth" | "login", "hashes", _]
+        | ["login", _, "hashes", _]
         | ["docker", "traefik_middlewares", _]
         | [.., "tokens", "sha256"] => Some(""),
         // A probe may log in, and the settings of a script or a message may have an API key.

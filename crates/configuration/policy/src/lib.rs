@@ -75,6 +75,7 @@ pub use policies::guard::tables::login::{Admission, RouteLogin};
 pub use policies::guard::tables::login_provider::LoginProvider;
 pub use policies::guard::tables::on_error::OnFilterError;
 pub use policies::guard::tables::openid::OpenId;
+pub use policies::guard::tables::openid_client::OpenIdClient;
 pub use policies::guard::tables::route_jwt::{JwtRule, WrittenJwt};
 pub use policies::guard::tables::script::{Script, ScriptCode};
 pub use policies::guard::tables::subrequests::Mirror;

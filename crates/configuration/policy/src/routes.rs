@@ -104,11 +104,24 @@ impl Route {
         (login.provider.name.as_str() == provider && is_for_host()).then_some(login)
     }
 
+    /// Whether it has this login, and has this host by its name or by a wildcard. Otherwise, a client may
+    /// have chosen the host freely.
+    pub fn names_login_host(&self, provider: &str, host: &str) -> bool {
+        let mut patterns = self.when.host.iter().flat_map(evenkeel_route::HostPattern::entries);
+        self.login_at(provider, host).is_some()
+            && patterns.any(|pattern| !pattern.is_regex() && pattern.matches(host))
+    }
+
     /// The same route with the new content of a password file; `None` if that changes nothing.
     pub fn with_users(&self, file: &str, users: &Arc<Users>) -> Option<Self> {
         let names_file = |auth: &BasicAuth| auth.file.as_deref() == Some(file);
-        let auth = self.policies.access_control.basic_auth.as_ref()?;
-        if !names_file(auth) || auth.users == *users {
+        let guards = &self.policies.access_control;
+        let auth = guards.basic_auth.as_ref();
+        let has_old_auth = auth.is_some_and(|auth| names_file(auth) && auth.users != *users);
+        let provider =
+            guards.login.as_ref().and_then(|login| login.provider.with_users(file, users));
+        let provider = provider.map(Arc::new);
+        if !has_old_auth && provider.is_none() {
             return None;
         }
 
@@ -119,6 +132,11 @@ impl Route {
                 && names_file(auth)
             {
                 auth.users = Arc::clone(users);
+            }
+            if let Some(login) = &mut policies.access_control.login
+                && let Some(provider) = &provider
+            {
+                Arc::make_mut(login).provider = Arc::clone(provider);
             }
         }
         Some(route)

@@ -1,12 +1,14 @@
 //! Serves the calls that workers make to a login provider, and keeps its status up to date.
 
 mod client;
+mod renewal;
 mod trial;
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use evenkeel_auth::login::{CompletedLogin, LoginError, Metadata};
+use evenkeel_auth::login::{CompletedLogin, LoginError, Metadata, SessionRecord};
 use evenkeel_discovery::NameResolver;
 use evenkeel_net::task::spawn;
 use evenkeel_state::{LoginCall, LoginState, ReturnedLogin};
@@ -86,6 +88,11 @@ async fn serve_calls(state: &Arc<LoginState>, client: &Arc<ProviderClient>) {
                     let _ = reply.send(finish(&state, &client, &login).await);
                 }
                 LoginCall::Finish(..) => {}
+                LoginCall::Renew(record, reply) => {
+                    if let Some(next) = renew(&state, &client, *record).await {
+                        let _ = reply.send(next);
+                    }
+                }
                 LoginCall::TryAddress(address) => try_address(&state, &client, &address).await,
             }
             drop(permit);
@@ -98,13 +105,20 @@ async fn finish(
     client: &ProviderClient,
     login: &ReturnedLogin,
 ) -> Result<CompletedLogin, LoginError> {
-    // Another node, or an earlier process, may have begun this login.
-    let metadata = match state.status().metadata.clone() {
-        Some(known) => known,
-        None => Arc::new(client.metadata().await?),
-    };
+    let metadata = metadata_of(state, client).await?;
+    let was_offline = state.client().is_offline || state.config.has_offline_scope();
 
     let result = client.finish(&metadata, login).await;
+    if result.as_ref().is_ok_and(|login| login.session.grant.is_none()) {
+        let may_ask = !was_offline && metadata.offers_offline_access && !login.attempt.is_retry;
+        if may_ask && client.accepts_offline_access(&metadata, &login.redirect_uri).await {
+            state.ask_for_offline_access();
+            // For this reason, the worker begins the login again.
+            return Err(LoginError::new(Reason::LoginMismatch, "it has sent no refresh token"));
+        }
+        warn_of_missing_token(&client.missing_token_warning, state);
+    }
+
     match &result {
         Ok(CompletedLogin { session, .. }) => {
             state.record_login(client.missing_claim(&login.host, session));
@@ -116,12 +130,52 @@ async fn finish(
     result
 }
 
+fn warn_of_missing_token(warning: &Once, state: &LoginState) {
+    warning.call_once(|| {
+        warn!(
+            "login {}: the provider sends no refresh token, so a user whom it disables keeps the session \
+             for up to {} s; allow refresh tokens for the client, or choose a short `lifetime`",
+            state.config.name,
+            state.config.lifetime.as_secs()
+        );
+    });
+}
+
+async fn renew(
+    state: &LoginState,
+    client: &ProviderClient,
+    record: SessionRecord,
+) -> Option<SessionRecord> {
+    let renewing = async { client.renew(&*metadata_of(state, client).await?, record).await };
+    let result = renewing.await;
+
+    let has_failed_before = client.is_renewal_failing.swap(result.is_err(), Relaxed);
+    if !has_failed_before && let Err(error) = &result {
+        warn!(
+            "login {}: sessions go on without a check of their users: {error}",
+            state.config.name
+        );
+    }
+    result.ok()
+}
+
+/// Another node, or an earlier process, may have begun a login, so none may be known yet.
+async fn metadata_of(
+    state: &LoginState,
+    client: &ProviderClient,
+) -> Result<Arc<Metadata>, LoginError> {
+    match state.status().metadata.clone() {
+        Some(known) => Ok(known),
+        None => client.metadata().await.map(Arc::new),
+    }
+}
+
 async fn try_address(state: &LoginState, client: &ProviderClient, address: &str) {
     let Some(metadata) = state.status().metadata.clone() else { return };
 
     // On other routes, any client could cause this warning with a host of its choice.
     let snapshot = client.names.registry().snapshot();
-    let origins = trial::origins(&snapshot.base, &state.config);
+    let origins = trial::origins(&snapshot.config, &state.config);
     if origins.iter().flatten().all(|origin| state.config.redirect_uri(origin) != address) {
         return;
     }

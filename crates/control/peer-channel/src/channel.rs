@@ -41,6 +41,8 @@ pub enum Topic {
     Notifications = 6,
     /// The primaries in use, the generated secret, a node's virtual addresses, and the applications that it keeps awake.
     Choices = 7,
+    /// The renewals of the sessions of logins.
+    Logins = 8,
 }
 
 /// How two nodes have found each other.
@@ -139,7 +141,7 @@ pub(crate) struct Registration<'c> {
 }
 
 impl Topic {
-    fn bit(self) -> u8 {
+    fn bit(self) -> u16 {
         1 << self as u8
     }
 }
@@ -224,7 +226,7 @@ impl PeerChannel {
     }
 
     /// The topics to offer, as bits.
-    pub(crate) fn topics(&self, route: Route) -> u8 {
+    pub(crate) fn topics(&self, route: Route) -> u16 {
         let subscribers = self.subscribers();
         let offered = subscribers
             .iter()
@@ -256,7 +258,11 @@ impl PeerChannel {
     }
 
     /// Gives the subscriber of each of these topics a stream to the peer.
-    pub(crate) fn open_streams(&self, peer: &Peer, topics: u8) -> Result<StreamEnds, ChannelError> {
+    pub(crate) fn open_streams(
+        &self,
+        peer: &Peer,
+        topics: u16,
+    ) -> Result<StreamEnds, ChannelError> {
         let mut ends = StreamEnds::default();
         for (&topic, subscriber) in self.subscribers().iter() {
             if topics & topic.bit() == 0 {

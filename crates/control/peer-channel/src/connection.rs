@@ -44,7 +44,7 @@ pub struct PeerConnection {
     peer: Peer,
     dialer: PeerId,
     /// The topics of both sides, as bits.
-    topics: u8,
+    topics: u16,
 }
 
 impl PeerConnection {

@@ -65,7 +65,7 @@ async fn one_connection_carries_the_topics_of_both_sides() {
 fn a_connection_fails_while_a_subscriber_has_too_many_waiting() {
     let own = channel(1);
     let mut streams = own.subscribe(Topic::Bans);
-    let open = || own.open_streams(channel(2).own(), u8::MAX).map(drop);
+    let open = || own.open_streams(channel(2).own(), u16::MAX).map(drop);
 
     (0..crate::channel::MAX_QUEUED_STREAMS).for_each(|_| open().unwrap());
     assert!(matches!(open(), Err(ChannelError::SubscriberBusy)));

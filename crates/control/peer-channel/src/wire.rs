@@ -7,7 +7,7 @@
 //!
 //! Each side first sends a hello, and the topics of both are used. Later versions keep this format
 //! for the topics that they share with version 1. An empty message ends its topic; topic 255 is a
-//! heartbeat.
+//! heartbeat. The bits end at topic 7, so a node offers topic 8 by sending version 2 or later.
 
 use std::io;
 
@@ -21,11 +21,12 @@ pub const PEER_PREFACE: [u8; 8] = *b"EVKL1 P\n";
 /// The longest message.
 pub const MAX_MESSAGE_BYTES: usize = 1 << 20;
 const VERSION: u8 = 1;
+const VERSION_WITH_TOPIC_8: u8 = 2;
 
 pub(crate) struct Hello {
     pub(crate) sender: Peer,
     /// One bit for each topic that it has a subscriber for.
-    pub(crate) topics: u8,
+    pub(crate) topics: u16,
 }
 
 pub(crate) struct Frame {
@@ -39,7 +40,10 @@ impl Hello {
         let name = self.sender.name.as_bytes();
         let length = u8::try_from(name.len()).unwrap_or(u8::MAX);
 
-        let mut bytes = vec![VERSION, self.topics];
+        let [topics, later_topics] = self.topics.to_le_bytes();
+        let version = if later_topics == 0 { VERSION } else { VERSION_WITH_TOPIC_8 };
+
+        let mut bytes = vec![version, topics];
         bytes.extend(self.sender.id.to_be_bytes());
         bytes.push(length);
         bytes.extend(&name[..length.into()]);
@@ -48,8 +52,8 @@ impl Hello {
 
     pub(crate) async fn read(reader: &mut (impl AsyncRead + Unpin)) -> io::Result<Self> {
         // Every version is accepted, because the newer side adapts.
-        let _version = reader.read_u8().await?;
-        let topics = reader.read_u8().await?;
+        let has_topic_8 = reader.read_u8().await? >= VERSION_WITH_TOPIC_8;
+        let topics = u16::from_le_bytes([reader.read_u8().await?, has_topic_8.into()]);
         let id = reader.read_u64().await?;
         let mut name = vec![0; reader.read_u8().await?.into()];
         reader.read_exact(&mut name).await?;

@@ -43,6 +43,7 @@ pub use access::jwt::{KeySet, TokenVerifier, VerifiedToken, named_key_sets};
 pub use access::key_refresh::{KeyFetch, KeyRefresh, KeyRefresher};
 pub use access::limits::{ConcurrencyLimit, ConcurrencyPermit, RateLimiter, rate_limit_seed};
 pub use access::login::{LoginCall, LoginState, ProviderStatus, ReturnedLogin};
+pub use access::renewals::{RenewalEvent, SessionRenewals};
 pub use access::sharing::{SharedSeed, Sharing};
 pub use admission::queue::{Admission, QueuedConnection};
 pub use admission::{

@@ -1,6 +1,6 @@
 //! What an operator has ordered and what the process has chosen, in the form in which they outlast it.
 
-use evenkeel_tls::TokenKey;
+use evenkeel_tls::{TokenKey, sha256};
 
 /// An admin state of a pool, or of one of its targets.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -50,7 +50,7 @@ pub struct PrimaryChoice {
     pub held_since: Option<i64>,
 }
 
-/// The secret for affinity cookies and passes that have none of their own.
+/// The secret for affinity cookies, passes and logins that have none of their own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GeneratedSecret {
     /// The key.
@@ -82,6 +82,12 @@ impl PrimaryChoice {
 }
 
 impl GeneratedSecret {
+    /// A number that reveals nothing about it. Connected nodes have the same, also after a restart.
+    pub fn fingerprint(&self) -> u64 {
+        let digest = sha256(format!("fingerprint {}", self.key.reveal()).as_bytes());
+        u64::from_str_radix(&digest[..12], 16).unwrap_or_default()
+    }
+
     /// Whether nodes agree on this secret rather than the other: the older one has signed more cookies.
     pub fn prevails_over(&self, other: &Self) -> bool {
         (self.created, self.key.reveal()) < (other.created, other.key.reveal())

@@ -32,6 +32,7 @@ use evenkeel_types::{PoolName, Reason, TargetId};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{Notify, mpsc, watch};
 
+use crate::access::renewals::SessionRenewals;
 use crate::access::sharing::Sharing;
 use crate::certificates::automatic::AutomaticCertificates;
 use crate::clock::{unix_time, uptime};
@@ -85,6 +86,7 @@ pub struct Registry {
     sessions: Arc<SessionSharing>,
     cache: Arc<ResponseCache>,
     purges: Arc<CommandQueue<Purge, usize>>,
+    renewals: Arc<SessionRenewals>,
     lookups: CommandQueue<Arc<str>, ()>,
     sharing: Arc<Sharing>,
     limits: Arc<ReachedLimits>,
@@ -144,6 +146,7 @@ impl Registry {
             sessions: Arc::default(),
             cache,
             purges: Arc::default(),
+            renewals: Arc::default(),
             lookups: CommandQueue::default(),
             sharing: Arc::new(Sharing::new(workers)),
             limits: Arc::default(),
@@ -171,6 +174,11 @@ impl Registry {
     /// The stored responses.
     pub fn cache(&self) -> &Arc<ResponseCache> {
         &self.cache
+    }
+
+    /// The sessions of logins that have refresh tokens.
+    pub fn renewals(&self) -> &Arc<SessionRenewals> {
+        &self.renewals
     }
 
     /// The purges that clients request. The reply is how many responses this node has removed.

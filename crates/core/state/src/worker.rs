@@ -23,6 +23,7 @@ use evenkeel_types::{
 use self::outcomes::OutcomeRecorder;
 use crate::access::jwt::{TokenVerifier, VerifiedToken, WorkerTokenCache};
 use crate::access::limits::RateLimiter;
+use crate::access::renewals::SessionRenewals;
 use crate::access::sharing::Sharing;
 use crate::certificates::automatic::AutomaticCertificates;
 use crate::clock::{uptime, uptime_at};
@@ -121,6 +122,8 @@ pub struct Worker {
     pub sessions: Arc<SessionSharing>,
     /// The stored responses.
     pub cache: Arc<ResponseCache>,
+    /// See [`Registry::renewals`].
+    pub renewals: Arc<SessionRenewals>,
     /// See [`Registry::purges`].
     pub purges: Arc<CommandQueue<Purge, usize>>,
     sharing: Arc<Sharing>,
@@ -186,6 +189,7 @@ impl Worker {
             script_stats: Arc::clone(registry.script_stats()),
             sessions: Arc::clone(registry.sessions()),
             cache: Arc::clone(registry.cache()),
+            renewals: Arc::clone(registry.renewals()),
             purges: Arc::clone(registry.purges()),
             sharing: Arc::clone(registry.sharing()),
             limits: Arc::clone(registry.limits()),
@@ -201,7 +205,7 @@ impl Worker {
         }
     }
 
-    /// The key for challenges without a secret of their own.
+    /// The key for challenges and logins without a secret of their own.
     pub fn pass_key(&self) -> Rc<PassKey> {
         let generation = self.published.generation();
         if let Some((derived_at, key)) = &*self.pass_key.borrow()
@@ -333,6 +337,11 @@ impl Worker {
         }
         let listener = self.listeners.borrow().get(name).cloned()?;
         Some(CachedView { generation: self.generation.get(), superseded: false, listener })
+    }
+
+    /// See [`GeneratedSecret::fingerprint`](crate::GeneratedSecret::fingerprint).
+    pub fn secret_fingerprint(&self) -> u64 {
+        self.published.load().secret.fingerprint()
     }
 
     /// The configuration in force.

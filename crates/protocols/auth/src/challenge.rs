@@ -13,6 +13,8 @@ use std::num::NonZeroU32;
 use aws_lc_rs::{constant_time, hmac, pbkdf2};
 use data_encoding::{BASE64URL_NOPAD, HEXLOWER};
 
+use crate::login::SealingKeys;
+
 /// A wrong solution costs us one hash of this many iterations, which is less than a TLS handshake.
 pub const ITERATIONS: NonZeroU32 = NonZeroU32::new(500).unwrap();
 /// With [`NUMBERS`], a browser needs a million iterations on average.
@@ -71,6 +73,12 @@ impl PassKey {
     /// Eight hexadecimal digits, which tell keys apart.
     pub fn fingerprint(&self) -> &str {
         &self.fingerprint
+    }
+
+    /// Keys from the same secret, for logins with passwords. `None` only if the cipher fails.
+    pub fn sealing_keys(&self) -> Option<SealingKeys> {
+        let secret = hmac::sign(&self.key, b"evenkeel login");
+        SealingKeys::for_users(&[HEXLOWER.encode(secret.as_ref())])
     }
 
     /// A new puzzle, which does not reveal `random`.

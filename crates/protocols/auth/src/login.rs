@@ -7,14 +7,19 @@
 //! ```
 //!
 //! Nothing is stored between these steps, so any process with the same [`SealingKeys`] can take the
-//! next one.
+//! next one. Only the [`Renewals`] of refresh tokens need a table.
+//!
+//! A login without a provider has a [`PasswordForm`], and keeps a [`UserProof`] in its cookie.
 
 mod attempt;
 mod form;
+mod grant;
 mod identity;
 mod internal_url;
 mod logout_hint;
 mod metadata;
+mod password;
+mod renewals;
 mod seal;
 mod session;
 #[cfg(test)]
@@ -23,13 +28,19 @@ mod tokens;
 
 use evenkeel_types::Reason;
 
-pub use attempt::{Attempt, Callback, Prompt};
+pub use attempt::{Attempt, Callback, Prompt, local_target};
+pub use grant::{Grant, GrantTerms};
 pub use identity::Identity;
 pub use logout_hint::LogoutHint;
 pub use metadata::{AuthMethod, Metadata};
+pub use password::{PasswordForm, ProofPurpose, Ticket, UserProof, form_token};
+pub use renewals::{RENEWAL_TIMEOUT, RENEWAL_WAIT, Renewals, SessionRecord, Standing};
 pub use seal::{Binding, SealingKeys, Seed};
 pub use session::{ClaimTest, Session};
-pub use tokens::{TokenRequest, Tokens};
+pub use tokens::{Refresh, TokenRequest, Tokens};
+
+/// The scope that asks for a refresh token (Core §11).
+pub const OFFLINE_SCOPE: &str = "offline_access";
 
 /// This balancer as a provider knows it.
 #[derive(Clone, Copy)]
@@ -40,6 +51,8 @@ pub struct Client<'c> {
     pub secret: Option<&'c str>,
     /// The scopes that it asks for.
     pub scopes: &'c [String],
+    /// It also asks for `offline_access`, without which some providers send no refresh token.
+    pub is_offline: bool,
 }
 
 /// What a browser keeps of a login.

@@ -14,6 +14,9 @@ const MAX_BCRYPT_COST: u32 = 15;
 /// The most memory that Argon2 may use, in KiB.
 const MAX_ARGON2_KIB: u32 = 256 << 10;
 
+/// Some tools give each hash a slightly different cost, and a failure must not compute them all.
+const MAX_DECOYS: usize = 4;
+
 /// Users with the hashes of their passwords.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Users {
@@ -89,17 +92,37 @@ impl Users {
         self.hashes.contains_key(name)
     }
 
-    /// Verifies a password, which takes some 50 milliseconds. It takes as long for an unknown user,
-    /// so that timing does not reveal which users exist.
+    /// The hash of a user's password.
+    pub fn hash_of(&self, name: &str) -> Option<&str> {
+        self.hashes.get(name).map(|hash| &**hash)
+    }
+
+    /// Verifies a password, which takes some 50 milliseconds. Every failure takes the same time, so
+    /// that timing does not reveal which users exist.
     pub fn verify(&self, name: &str, password: &[u8]) -> bool {
-        match (self.hashes.get(name), self.hashes.values().next()) {
-            (Some(hash), _) => password_matches(password, hash),
-            (None, Some(other)) => {
-                let _ = password_matches(password, other);
-                false
-            }
-            (None, None) => false,
+        let own = self.hash_of(name);
+        if own.is_some_and(|hash| password_matches(password, hash)) {
+            return true;
         }
+
+        for hash in self.decoys(own) {
+            std::hint::black_box(password_matches(password, hash));
+        }
+        false
+    }
+
+    /// One hash for each algorithm and cost in the file, except for that of `own`.
+    fn decoys(&self, own: Option<&str>) -> Vec<&str> {
+        let mut by_cost = BTreeMap::new();
+        for hash in self.hashes.values() {
+            if by_cost.len() < MAX_DECOYS {
+                by_cost.entry(cost_of(hash)).or_insert(&**hash);
+            }
+        }
+        if let Some(own) = own {
+            by_cost.remove(cost_of(own));
+        }
+        by_cost.into_values().collect()
     }
 }
 
@@ -117,6 +140,13 @@ pub fn hash_password(password: &str, salt: [u8; 16]) -> Option<String> {
         return None;
     }
     bcrypt::hash_with_salt(password, COST, salt).ok().map(|parts| parts.to_string())
+}
+
+/// The start of a hash, which names its algorithm and its cost.
+fn cost_of(hash: &str) -> &str {
+    // The last field of bcrypt has both the salt and the result.
+    let own_fields = if is_bcrypt(hash) { 1 } else { 2 };
+    hash.rmatch_indices('$').nth(own_fields - 1).map_or("", |(at, _)| &hash[..at])
 }
 
 fn is_bcrypt(hash: &str) -> bool {
@@ -191,6 +221,21 @@ mod tests {
         assert!(!users.has("eve") && !users.verify("eve", b"secret"));
         assert!(!Users::default().verify("anna", b"secret") && Users::default().is_empty());
         assert_eq!(format!("{users:?}"), "Users(2)");
+    }
+
+    #[test]
+    fn every_failure_computes_one_hash_of_each_cost() {
+        let costly = BCRYPT.replace("$04$", "$12$");
+        let users =
+            format!("a:{BCRYPT}\nb:{ARGON2}\nc:{costly}\nd:{}", BCRYPT.replace("abc", "cba"));
+        let users = Users::parse(&users).unwrap();
+
+        for name in ["a", "b", "c", "d", "unknown"] {
+            let own = users.hash_of(name);
+            let mut costs: Vec<_> = users.decoys(own).into_iter().chain(own).map(cost_of).collect();
+            costs.sort_unstable();
+            assert_eq!(costs, ["$2y$04", "$2y$12", "$argon2id$v=19$m=8,t=1,p=1"], "{name}");
+        }
     }
 
     /// The hashes were made with `openssl passwd` and Python.

@@ -11,7 +11,7 @@ use evenkeel_net::{DrainSignal, Relay, ResumedRelay, Socket, Stream};
 use evenkeel_state::{AdmittedConnection, ByteMeter, Lease, ListenerView};
 use evenkeel_types::{HandoverRecord, Reason};
 
-use crate::filters::{FilterChain, throttle};
+use crate::filters::{FilterChain, SessionWatch, throttle};
 use crate::telemetry::log_line::LogLine;
 use crate::telemetry::tail;
 use crate::upstream::peer_checks::client_vanished;
@@ -32,6 +32,8 @@ pub(crate) struct UpgradedRelay<'a> {
     /// It is one stream of an HTTP/2 connection.
     pub(crate) is_stream: bool,
     pub(crate) client_socket: Option<&'a Socket>,
+    /// The session of a login that has admitted it.
+    pub(crate) session: Option<SessionWatch>,
 }
 
 impl UpgradedRelay<'_> {
@@ -95,8 +97,15 @@ impl UpgradedRelay<'_> {
             target.is_gone_while(|| live.is_down(), timeout).await
         });
 
-        match rt::either(closed, rt::either(went_down, vanished)).await {
-            rt::Either::Left(reason) | rt::Either::Right(rt::Either::Left(reason)) => reason,
+        let logged_out = async {
+            let Some(session) = &self.session else { return pending().await };
+            Box::pin(session.ended(&self.admitted.worker)).await;
+            Reason::LoginRequired
+        };
+
+        match rt::either(rt::either(closed, logged_out), rt::either(went_down, vanished)).await {
+            rt::Either::Left(rt::Either::Left(reason) | rt::Either::Right(reason))
+            | rt::Either::Right(rt::Either::Left(reason)) => reason,
             rt::Either::Right(rt::Either::Right(())) => Reason::ClientVanished,
         }
     }
@@ -151,6 +160,7 @@ pub(crate) async fn resume(
         drain: &drain,
         is_stream: false,
         client_socket: request.client.transport_socket(),
+        session: None,
     };
     let reason = upgraded.run(relay, count, describe).await;
     request.admitted.set_close_reason(reason);

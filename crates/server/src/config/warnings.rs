@@ -104,8 +104,10 @@ fn of_deployments(before: &Snapshot, new: &Config) -> Vec<String> {
 
 /// What happens to the users of a login.
 fn of_login(old: &LoginProvider, new: &Config) -> Option<String> {
-    let sealing = old.keys.fingerprints().first()?;
-    let opens = |login: &LoginProvider| login.keys.fingerprints().contains(sealing);
+    let sealing = old.keys.as_ref()?.fingerprints().first()?;
+    let opens = |login: &LoginProvider| {
+        login.keys.as_ref().is_some_and(|keys| keys.fingerprints().contains(sealing))
+    };
 
     if let Some(same) = new.logins.iter().find(|login| login.name == old.name) {
         let effect = "all sessions end, because its secret, client or provider is another";

@@ -90,6 +90,7 @@ pub(crate) async fn create(
     // Like the certificates, these subscribe to the peer channel before any peer connects.
     let sharing = evenkeel_peer_sync::limits::run(registry(), Arc::clone(&balancer.peers));
     let choices = evenkeel_peer_sync::choices::run(registry(), &balancer.peers);
+    let renewals = evenkeel_peer_sync::logins::run(registry(), &balancer.peers);
     let drift = drift::compare(own());
     let purges = Arc::clone(&balancer.purger).run(balancer.peers.subscribe(Topic::Purges));
     // These three learn the targets, so that the first client finds them.
@@ -126,6 +127,7 @@ pub(crate) async fn create(
         Box::new(cluster),
         task("shared limits and bans", sharing),
         task("shared choices", choices),
+        task("login renewals", renewals),
         finite_task("configuration drift", drift),
         Box::new(cache_folder),
         task("cache purges", purges),

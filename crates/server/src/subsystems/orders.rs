@@ -230,10 +230,11 @@ impl OrderStore {
             .any(|one| matches!(&one.by, AffinitySource::Cookie(cookie) if cookie.keys.is_empty()));
 
         let routes = config.listeners.iter().flat_map(|listener| listener.routes());
+        let has_logins = routes.clone().any(|route| route.policies.access_control.login.is_some());
         let mut challenges = routes.filter_map(|route| route.policies.challenge.as_ref());
         let signs_passes = config.shared_key().is_none() && challenges.any(|one| one.key.is_none());
 
-        self.has_secret.fetch_or(signs_cookies || signs_passes, Relaxed);
+        self.has_secret.fetch_or(signs_cookies || signs_passes || has_logins, Relaxed);
         self.has_secret.load(Relaxed)
     }
 

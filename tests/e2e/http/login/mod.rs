@@ -1,9 +1,12 @@
-//! `login`, with a mock provider. `real/login` has a real provider and a real browser.
+//! `login`, with passwords or a mock provider. `real/login` has a real provider and a real browser.
 
 mod flow;
 mod keys;
+mod passwords;
 mod policies;
+mod renewal;
 mod responses;
+mod shared_host;
 mod variants;
 
 use evenkeel_testkit::{Config, Evenkeel, Origin, WAIT_TIMEOUT, wait_until};

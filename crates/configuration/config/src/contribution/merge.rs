@@ -18,7 +18,8 @@ use super::rejection::Rejection;
 use super::substitute::{Substitute, substitute};
 use crate::sections::top_level::{check_listener_pool, check_route_pool};
 use crate::{
-    Action, Config, Extensions, Firewall, Listener, Pool, Protocol, Route, Service, TlsFiles,
+    Action, Config, Extensions, Firewall, Listener, LoginProvider, Pool, Protocol, Route, Service,
+    TlsFiles,
 };
 use evenkeel_policy::origin::{ObjectKind, Origin};
 use evenkeel_schema::diagnostics::problem::Position;
@@ -31,7 +32,7 @@ type HashMap<K, V> = std::collections::HashMap<K, V, foldhash::fast::RandomState
 /// The contributions of all sources.
 ///
 /// An object is read once, and again only when it changes, or when the protocol or `jwt` of a
-/// route's listener, or a firewall, does. Conflicts are found anew in each merge, by one hash lookup
+/// route's listener, a firewall or a login does. Conflicts are found anew in each merge, by one hash lookup
 /// per name.
 #[derive(Debug, Clone, Default)]
 pub struct Contributions {
@@ -41,6 +42,8 @@ pub struct Contributions {
     extensions: Extensions,
     /// The firewalls that the routes were read with.
     firewalls: Vec<Arc<Firewall>>,
+    /// The logins that the routes were read with.
+    logins: Vec<Arc<LoginProvider>>,
     authorities: Option<ReadAuthorities>,
     /// How many times an object was read.
     pub(super) reads: usize,
@@ -121,8 +124,9 @@ impl Contributions {
                 source.pools.iter_mut().for_each(|(_, result)| *result = None);
             }
         }
-        if self.firewalls != base.firewalls {
+        if self.firewalls != base.firewalls || self.logins != base.logins {
             self.firewalls.clone_from(&base.firewalls);
+            self.logins.clone_from(&base.logins);
             let routes = self.sources.iter_mut().flat_map(|source| &mut source.routes);
             routes.for_each(|(_, result)| *result = None);
         }
@@ -134,6 +138,7 @@ impl Contributions {
         };
         let cx = ReadContext::new(&access, crate::all_sections);
         Firewall::offer_to_contributions(&cx, &base.firewalls);
+        LoginProvider::offer_to_contributions(&cx, &base.logins);
 
         let mut merge = Merge::new(&cx, access, base);
         // Pools come first, since a route may use those of a later source.
@@ -256,6 +261,7 @@ impl<'m> Merge<'m> {
         let source = RestrictedSource { files: Some(files), ..self.access };
         let cx = ReadContext::new(&source, crate::all_sections);
         Firewall::offer_to_contributions(&cx, &self.base.firewalls);
+        LoginProvider::offer_to_contributions(&cx, &self.base.logins);
         read(&cx)
     }
 

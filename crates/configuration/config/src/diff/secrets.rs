@@ -90,6 +90,12 @@ fn of_policy(old: PolicySecret<'_>, new: PolicySecret<'_>) -> Option<String> {
             let PolicySecret::HeaderValues(old) = old else { return None };
             of_headers(old, new)
         }
+        PolicySecret::SessionKeys(new) if new.provider.is_inline => {
+            let PolicySecret::SessionKeys(old) = old else { return None };
+            let (old, new) = (&old.provider, &new.provider);
+            (old.file == new.file && old.users != new.users)
+                .then(|| "login.users changed".to_owned())
+        }
         // These are reported once, for `[login.NAME]` and `[script.NAME]`.
         PolicySecret::SessionKeys(_) | PolicySecret::Scripts(_) => None,
     }

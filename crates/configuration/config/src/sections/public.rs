@@ -84,11 +84,11 @@ pub use evenkeel_policy::{
     HostHandshake, HostLookup, Htaccess, IdentityHeaders, InheritedSetting, JwksLocation, Jwt,
     JwtRule, KeySource, LargeBodies, ListCopy, ListError, ListHost, ListShape, Live, LoginProvider,
     MAX_CHAIN_ROUTES, Mirror, NamePattern, NamePatternError, NextRoutes, OnFilterError, OpenId,
-    OtherUrl, Page, ParseClientKeyError, ParseTokenLocationError, Php, Policies, PolicySecret,
-    RateLimit, ResponseRewrite, Role, Route, RouteFirewall, RouteLogin, RouteSet, RouteTimeouts,
-    RoutedRequest, Script, ScriptCode, Served, ServedKind, SiteMembership, StaticFiles,
-    Subrequests, TokenLocation, WildcardRoute, WrittenJwt, authentication_of, combination_of,
-    guard_keys, other_urls, policy_roles,
+    OpenIdClient, OtherUrl, Page, ParseClientKeyError, ParseTokenLocationError, Php, Policies,
+    PolicySecret, RateLimit, ResponseRewrite, Role, Route, RouteFirewall, RouteLogin, RouteSet,
+    RouteTimeouts, RoutedRequest, Script, ScriptCode, Served, ServedKind, SiteMembership,
+    StaticFiles, Subrequests, TokenLocation, WildcardRoute, WrittenJwt, authentication_of,
+    combination_of, guard_keys, other_urls, policy_roles,
 };
 pub use evenkeel_schema::extension::{
     AsyncCallback, BoxError, CustomAlgorithm, CustomCheck, CustomDiscovery, DiscoveredTarget,

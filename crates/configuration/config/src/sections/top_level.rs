@@ -194,7 +194,7 @@ section! {
     let () = hint_at_unused_scripts(cx, &script_positions, &listeners);
     let () = hint_at_unused_firewalls(cx, &firewall_positions, &listeners);
     let () = hint_at_missing_folder(cx, &cache, &listeners);
-    let () = logins::hint(cx, &login_positions, &listeners);
+    let () = logins::check(cx, &login_positions, &listeners);
     let () = addresses::check(cx, &list_positions, &listeners, geo.is_some());
     let () = addresses::check_log(&reader.setting(TOP.access_log).key_position(TOP.access_log), cx, access_log.as_ref().filter(|_| geo.is_none()));
     /// In the order of the configuration. Names are unique.

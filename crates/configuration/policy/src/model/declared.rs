@@ -93,7 +93,7 @@ impl<'p> Effective<'p> {
 
     /// Whether a request may have to wait before its verified headers are certain.
     pub fn delays_verification(self) -> bool {
-        self.active().any(Policy::delays_verification)
+        self.active().any(|policy| policy.delays_verification(self.policies))
     }
 
     /// The headers that its policies read or set.

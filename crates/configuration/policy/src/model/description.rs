@@ -56,7 +56,7 @@ pub enum Secret<'p> {
     Users(&'p BasicAuth),
     /// The keys that verify tokens.
     TokenKeys(&'p Jwt),
-    /// The keys that seal sessions.
+    /// The keys that seal sessions, and the users of a login that has them.
     SessionKeys(&'p RouteLogin),
     /// The key that signs the passes of a challenge.
     PassKey(&'p PassKey),
@@ -178,7 +178,7 @@ pub(crate) trait Policy: Sync {
     }
 
     /// Whether it lets a request wait, so that no verified header is certain before it has finished.
-    fn delays_verification(&self) -> bool {
+    fn delays_verification(&self, _: &Policies) -> bool {
         false
     }
 

@@ -1,15 +1,16 @@
 //! The requests that go to a login provider directly, and not through a browser.
 
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Once};
 use std::time::{Duration, SystemTime};
 
 use evenkeel_auth::jwt::VerifyingKeys;
 use evenkeel_auth::login::{
-    Attempt, AuthMethod, CompletedLogin, Identity, LoginError, Metadata, Prompt, Seed, Session,
-    TokenRequest, Tokens,
+    Attempt, AuthMethod, Callback, Client, CompletedLogin, Grant, Identity, LoginError, Metadata,
+    Prompt, Seed, Session, TokenRequest, Tokens,
 };
 use evenkeel_config::{
-    Admission, JsonBudget, LoginProvider, RouteLogin, ServiceUrl, redirected_url,
+    Admission, JsonBudget, OpenIdClient, RouteLogin, ServiceUrl, redirected_url,
 };
 use evenkeel_discovery::{NameResolver, RemoteService};
 use evenkeel_http_client::{Bytes, Error, Request, Response};
@@ -31,13 +32,15 @@ const JWT_PREFIX: &[u8] = b"ey";
 const FORM: &str = "application/x-www-form-urlencoded";
 
 pub(super) struct ProviderClient {
-    config: Arc<LoginProvider>,
+    pub(super) config: Arc<OpenIdClient>,
     pub(super) names: NameResolver,
     /// The provider's keys, and when they were fetched.
     keys: Mutex<Option<(Arc<VerifyingKeys>, Instant)>>,
     /// The method that the provider has accepted after it rejected the other one.
     auth_method: Mutex<Option<AuthMethod>>,
     refusal_warning: Once,
+    pub(super) missing_token_warning: Once,
+    pub(super) is_renewal_failing: AtomicBool,
 }
 
 /// What a provider does with a redirect address.
@@ -57,13 +60,15 @@ pub(super) struct Reply {
 }
 
 impl ProviderClient {
-    pub(super) fn new(config: Arc<LoginProvider>, names: NameResolver) -> Self {
+    pub(super) fn new(config: Arc<OpenIdClient>, names: NameResolver) -> Self {
         Self {
             config,
             names,
             keys: Mutex::default(),
             auth_method: Mutex::default(),
             refusal_warning: Once::new(),
+            missing_token_warning: Once::new(),
+            is_renewal_failing: AtomicBool::new(false),
         }
     }
 
@@ -82,15 +87,41 @@ impl ProviderClient {
         let ReturnedLogin { callback, attempt, redirect_uri, host } = login;
         let reply = self.redeem(metadata, attempt, callback.code(metadata)?, redirect_uri).await?;
         let tokens = Tokens::parse(reply.status, &reply.body)?;
-        let mut identity = self.verify(metadata, &tokens, attempt).await?;
+        let identity = self.verify(metadata, &tokens, Some(attempt)).await?;
 
+        let no_seed = || LoginError::new(Reason::Internal, "there are no random numbers");
+        let seed = Seed::generate().ok_or_else(no_seed)?;
+        let mut grant = Grant::new(&tokens.terms, &identity, self.holder(), unix_time(), seed);
+        if let Some(grant) = &mut grant {
+            grant.has_userinfo = self.describes_user(metadata, &tokens).await == Some(true);
+        }
+
+        let mut session = self.session_of(metadata, &tokens, identity, host, unix_time()).await?;
+        session.grant = grant;
+        Ok(CompletedLogin { session, logout_hint: tokens.into_logout_hint(metadata) })
+    }
+
+    /// See [`Grant::holder`].
+    pub(super) fn holder(&self) -> u64 {
+        self.names.registry().snapshot().secret.fingerprint()
+    }
+
+    /// A session without a grant, with the claims that the routes of the host use.
+    pub(super) async fn session_of(
+        &self,
+        metadata: &Metadata,
+        tokens: &Tokens,
+        mut identity: Identity,
+        host: &str,
+        issued: Duration,
+    ) -> Result<Session, LoginError> {
         let rules = self.rules_of(host);
         let lacks_claim = rules.iter().flat_map(|rule| rule.claims()).any(|own| !identity.has(own));
         let mut refusal = None;
         if let Some(endpoint) = &metadata.userinfo_endpoint
             && (lacks_claim || !identity.has_name())
         {
-            match self.userinfo(endpoint, &tokens).await {
+            match self.userinfo(endpoint, tokens).await {
                 Ok(body) => identity.add_userinfo(&body)?,
                 // A session would keep the gap long after the outage.
                 Err(error) if lacks_claim && error.reason == Reason::LoginUnavailable => {
@@ -102,7 +133,7 @@ impl ProviderClient {
             }
         }
 
-        let mut session = Session::new(&identity, unix_time());
+        let mut session = Session::new(&identity, issued);
         rules.iter().for_each(|rule| rule.prepare(&identity, &mut session));
         session.keep_user(&identity);
         session.set_scopes(&self.config.scopes);
@@ -116,7 +147,7 @@ impl ProviderClient {
                 warn!("login {}: {error}; only the claims of ID tokens are used", self.config.name);
             });
         }
-        Ok(CompletedLogin { session, logout_hint: tokens.into_logout_hint(metadata) })
+        Ok(session)
     }
 
     /// The fault in the set-up, if a missing claim keeps this user from all routes of the host.
@@ -131,8 +162,7 @@ impl ProviderClient {
         Some(LoginError::new(Reason::LoginClaimMissing, detail))
     }
 
-    /// Sends the secret the other way if the provider rejects the client. The metadata cannot tell which
-    /// method a client is registered for, and LemonLDAP::NG does not decode a secret in `Authorization`.
+    /// Exchanges a code.
     pub(super) async fn redeem(
         &self,
         metadata: &Metadata,
@@ -141,17 +171,27 @@ impl ProviderClient {
         redirect_uri: &str,
     ) -> Result<Reply, LoginError> {
         let client = self.config.client();
+        let request = |method| TokenRequest::new(method, client, attempt, code, redirect_uri);
+        self.request_as_client(metadata, &request, TIMEOUT).await
+    }
+
+    /// Sends the secret the other way if the provider rejects the client. The metadata cannot tell which
+    /// method a client is registered for, and LemonLDAP::NG does not decode a secret in `Authorization`.
+    pub(super) async fn request_as_client(
+        &self,
+        metadata: &Metadata,
+        request: &(dyn Fn(AuthMethod) -> TokenRequest + Sync),
+        within: Duration,
+    ) -> Result<Reply, LoginError> {
         let accepted = *self.auth_method.lock();
         let method = accepted.unwrap_or(metadata.auth_method);
 
-        let request = TokenRequest::new(method, client, attempt, code, redirect_uri);
-        let first = self.request_tokens(metadata, request).await?;
-        if client.secret.is_none() || !first.may_reject_client() {
+        let first = self.request_tokens(metadata, request(method), within).await?;
+        if self.config.client_secret.is_none() || !first.may_reject_client() {
             return Ok(first);
         }
 
-        let request = TokenRequest::new(method.other(), client, attempt, code, redirect_uri);
-        let second = self.request_tokens(metadata, request).await?;
+        let second = self.request_tokens(metadata, request(method.other()), within).await?;
 
         // The first request may have used up the code. That excuses a failure only once, so that a wrong
         // secret is still reported as such.
@@ -168,10 +208,11 @@ impl ProviderClient {
         &self,
         metadata: &Metadata,
         TokenRequest { authorization, body }: TokenRequest,
+        within: Duration,
     ) -> Result<Reply, LoginError> {
         let mut headers = vec![("content-type", FORM)];
         headers.extend(authorization.as_deref().map(|value| ("authorization", value)));
-        self.send("POST", &metadata.token_endpoint, &headers, body.into()).await
+        self.send("POST", &metadata.token_endpoint, &headers, body.into(), within).await
     }
 
     /// The keys that sign its ID tokens, as they are now.
@@ -204,9 +245,7 @@ impl ProviderClient {
     /// With `prompt=none`, a provider redirects at once to an address that it knows, and never to
     /// another one (Core §3.1.2.6).
     pub(super) async fn try_address(&self, metadata: &Metadata, address: &str) -> AddressTrial {
-        let url =
-            trial_attempt().url(metadata, self.config.client(), address, TRIAL, Prompt::Never);
-        let Ok(reply) = self.send("GET", &metadata.direct_url(&url), &[], Bytes::new()).await
+        let Ok(reply) = self.try_authorization(metadata, self.config.client(), address).await
         else {
             return AddressTrial::Unknown;
         };
@@ -221,11 +260,31 @@ impl ProviderClient {
         }
     }
 
-    async fn verify(
+    /// Whether this client may ask for `offline_access`. If not, such a request would fail every login.
+    pub(super) async fn accepts_offline_access(&self, metadata: &Metadata, address: &str) -> bool {
+        let client = Client { is_offline: true, ..self.config.client() };
+        let reply = self.try_authorization(metadata, client, address).await;
+
+        let location = reply.ok().and_then(|reply| reply.location).unwrap_or_default();
+        let query = location.strip_prefix(address).and_then(|rest| rest.strip_prefix('?'));
+        query.and_then(Callback::parse).is_some_and(|callback| callback.only_needs_user())
+    }
+
+    async fn try_authorization(
+        &self,
+        metadata: &Metadata,
+        client: Client<'_>,
+        address: &str,
+    ) -> Result<Reply, LoginError> {
+        let url = trial_attempt().url(metadata, client, address, TRIAL, Prompt::Never);
+        self.send("GET", &metadata.direct_url(&url), &[], Bytes::new(), TIMEOUT).await
+    }
+
+    pub(super) async fn verify(
         &self,
         metadata: &Metadata,
         tokens: &Tokens,
-        attempt: &Attempt,
+        attempt: Option<&Attempt>,
     ) -> Result<Identity, LoginError> {
         let verify = |keys: &VerifyingKeys| {
             tokens.verify(keys, metadata, self.config.client(), attempt, unix_time())
@@ -258,10 +317,28 @@ impl ProviderClient {
             .collect()
     }
 
-    async fn userinfo(&self, endpoint: &str, tokens: &Tokens) -> Result<Bytes, LoginError> {
-        let bearer = format!("Bearer {}", tokens.access_token);
-        let reply = self.send("GET", endpoint, &[("authorization", &bearer)], Bytes::new()).await?;
+    /// Whether the userinfo endpoint describes the user of these tokens; `None` if it fails or is missing.
+    pub(super) async fn describes_user(
+        &self,
+        metadata: &Metadata,
+        tokens: &Tokens,
+    ) -> Option<bool> {
+        let endpoint = metadata.userinfo_endpoint.as_ref()?;
+        let reply = self.request_userinfo(endpoint, tokens).await.ok()?;
+        match reply.status {
+            200 => Some(!reply.body.trim_ascii_start().starts_with(b"<")),
+            401 | 403 => Some(false),
+            _ => None,
+        }
+    }
 
+    async fn request_userinfo(&self, endpoint: &str, tokens: &Tokens) -> Result<Reply, LoginError> {
+        let bearer = format!("Bearer {}", tokens.access_token);
+        self.send("GET", endpoint, &[("authorization", &bearer)], Bytes::new(), TIMEOUT).await
+    }
+
+    async fn userinfo(&self, endpoint: &str, tokens: &Tokens) -> Result<Bytes, LoginError> {
+        let reply = self.request_userinfo(endpoint, tokens).await?;
         let reason = match reply.status {
             200 if reply.body.starts_with(JWT_PREFIX) => {
                 let detail = "its userinfo is a JWT; turn off signing and encryption for it";
@@ -297,6 +374,7 @@ impl ProviderClient {
         location: &str,
         headers: &[(&str, &str)],
         body: Bytes,
+        within: Duration,
     ) -> Result<Reply, LoginError> {
         let url = self.url(location)?;
         let exchange = async {
@@ -306,7 +384,7 @@ impl ProviderClient {
             Reply::read(client.request(request, headers, body, Duration::ZERO).await?).await
         };
 
-        let result = timeout(TIMEOUT, exchange).await.unwrap_or(Err(Error::Timeout));
+        let result = timeout(within, exchange).await.unwrap_or(Err(Error::Timeout));
         result.map_err(|error| unavailable(&place_of(&url), &error.to_string()))
     }
 }
@@ -339,7 +417,7 @@ pub(super) fn trial_attempt() -> Attempt {
     Attempt::new("/", b"", unix_time(), Seed::generate().unwrap_or(Seed([0; 32])))
 }
 
-fn unix_time() -> Duration {
+pub(super) fn unix_time() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use evenkeel_auth::login::{LoginError, Metadata, Tokens};
-use evenkeel_config::{Config, ForwardedTrust, Listener, LoginProvider};
+use evenkeel_config::{Config, ForwardedTrust, Listener, OpenIdClient};
 use evenkeel_discovery::NameResolver;
 use evenkeel_route::HostPattern;
 use evenkeel_state::Registry;
@@ -41,7 +41,7 @@ pub async fn try_logins(config: &Config) -> Vec<LoginTrial> {
     let names = NameResolver::standalone(Arc::new(Registry::new(1, config.clone(), 0)));
 
     let mut trials = Vec::new();
-    for provider in &config.logins {
+    for provider in config.logins.iter().filter_map(|login| login.client.as_ref()) {
         let client = ProviderClient::new(Arc::clone(provider), names.clone());
         let addresses: Vec<Vec<_>> = origins(config, provider)
             .iter()
@@ -58,18 +58,21 @@ pub async fn try_logins(config: &Config) -> Vec<LoginTrial> {
     trials
 }
 
-/// For each host with this login, the origins under which browsers may know it, the likeliest first.
-pub(super) fn origins(config: &Config, provider: &LoginProvider) -> Vec<Vec<String>> {
+/// For each host that has a redirect address, the origins under which browsers may know it, the likeliest first.
+pub(super) fn origins(config: &Config, provider: &OpenIdClient) -> Vec<Vec<String>> {
     let mut all = Vec::new();
     for listener in &config.listeners {
         for route in listener.routes() {
-            let login = route.policies.access_control.login.as_ref();
-            if login.is_none_or(|login| login.provider.name != provider.name) {
+            let Some(login) = &route.policies.access_control.login else { continue };
+            if login.provider.client.as_ref().is_none_or(|client| client.name != provider.name) {
                 continue;
             }
 
             let entries = route.when.host.iter().flat_map(HostPattern::entries);
-            let hosts = entries.map(|host| host.exact().unwrap_or(ANY_HOST));
+            let hosts = entries.map(|host| match &login.provider.host {
+                Some(shared) if !host.is_regex() => shared,
+                _ => host.exact().unwrap_or(ANY_HOST),
+            });
             let hosts = hosts.chain(route.when.host.is_none().then_some(ANY_HOST));
             all.extend(hosts.map(|host| origins_at(listener, host)));
         }

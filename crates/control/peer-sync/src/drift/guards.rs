@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
+use evenkeel_auth::Users;
 use evenkeel_config::{
-    BasicAuth, JwksLocation, Jwt, Listener, Policies, PolicySecret, Route, RouteLogin, Script,
-    StaticToken,
+    JwksLocation, Jwt, Listener, Policies, PolicySecret, Route, RouteLogin, Script, StaticToken,
 };
 use evenkeel_state::Snapshot;
 
@@ -16,7 +16,7 @@ use crate::drift::settings::Settings;
 pub(crate) struct GuardContents<'s> {
     snapshot: &'s Snapshot,
     /// By the address of the list, since thousands of routes may share a long one.
-    users: HashMap<usize, Settings>,
+    users: HashMap<usize, [Digest; 2]>,
 }
 
 impl<'s> GuardContents<'s> {
@@ -53,7 +53,11 @@ impl<'s> GuardContents<'s> {
                 PolicySecret::Scripts(own) => settings([("script code", scripts(own))]),
                 // They also depend on the issuer and the client.
                 PolicySecret::SessionKeys(login) => {
-                    settings([("login provider or secret", Some(sealing_keys(login)))])
+                    let mut own = settings([("login provider or secret", sealing_keys(login))]);
+                    if let Some(users) = &login.provider.users {
+                        own.extend(self.users("login", users));
+                    }
+                    own
                 }
                 PolicySecret::PassKey(key) => {
                     settings([("challenge.secret", Some(Digest::of_list([key.fingerprint()])))])
@@ -61,23 +65,24 @@ impl<'s> GuardContents<'s> {
                 PolicySecret::HeaderValues(policies) => {
                     settings([("secrets of headers", header_values(policies))])
                 }
-                PolicySecret::Users(auth) => self.users(auth),
+                PolicySecret::Users(auth) => self.users("basic_auth", &auth.users),
             });
         }
         all
     }
 
-    fn users(&mut self, auth: &BasicAuth) -> Settings {
-        let known =
-            self.users.entry(std::ptr::from_ref(&*auth.users).addr()).or_insert_with(|| {
-                let names = auth.users.entries().map(|(name, _)| name);
-                let hashes = auth.users.entries().map(|(_, hash)| hash);
-                settings([
-                    ("basic_auth users", Some(Digest::of_list(names))),
-                    ("basic_auth password hashes", Some(Digest::of_list(hashes))),
-                ])
+    /// `key` is that of the guard.
+    fn users(&mut self, key: &str, users: &Users) -> Settings {
+        let [names, hashes] =
+            *self.users.entry(std::ptr::from_ref(users).addr()).or_insert_with(|| {
+                let names = users.entries().map(|(name, _)| name);
+                let hashes = users.entries().map(|(_, hash)| hash);
+                [Digest::of_list(names), Digest::of_list(hashes)]
             });
-        known.clone()
+        settings([
+            (&format!("{key} users"), Some(names)),
+            (&format!("{key} password hashes"), Some(hashes)),
+        ])
     }
 
     fn keys(&self, jwt: &Jwt) -> Option<Digest> {
@@ -113,8 +118,8 @@ fn header_values(policies: &Policies) -> Option<Digest> {
     (!values.is_empty()).then(|| Digest::of_list(values))
 }
 
-fn sealing_keys(login: &RouteLogin) -> Digest {
-    Digest::of_set(login.provider.keys.fingerprints())
+fn sealing_keys(login: &RouteLogin) -> Option<Digest> {
+    Some(Digest::of_set(login.provider.keys.as_ref()?.fingerprints()))
 }
 
 fn static_token(token: &StaticToken) -> Vec<u8> {

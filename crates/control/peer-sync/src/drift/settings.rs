@@ -36,6 +36,7 @@ const LOCATIONS: &[&str] = &[
     "jwt.public_key",
     "jwt.secret",
     "jwt.token",
+    "login.users",
     "respond.file",
     "tls.client_ca",
     "tls.client_crl",

@@ -5,11 +5,14 @@
 
 use std::collections::HashSet;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use evenkeel_auth::login::{Attempt, Callback, CompletedLogin, LoginError, Metadata};
-use evenkeel_config::{Config, LoginProvider};
+use evenkeel_auth::login::{
+    Attempt, Callback, Client, CompletedLogin, LoginError, Metadata, SessionRecord,
+};
+use evenkeel_config::{Config, OpenIdClient};
 use evenkeel_types::Reason;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
@@ -22,11 +25,11 @@ const MAX_WAITING_CALLS: usize = 256;
 /// On a route without a host, clients choose the redirect address.
 const MAX_TRIED_ADDRESSES: usize = 1_024;
 
-/// The state of one `[login.NAME]`. A reload keeps it unless that table changes.
+/// The state of the provider of one `[login.NAME]`. A reload keeps it unless the client changes.
 #[derive(Debug)]
 pub struct LoginState {
     /// As configured.
-    pub config: Arc<LoginProvider>,
+    pub config: Arc<OpenIdClient>,
     status: ArcSwap<ProviderStatus>,
     check_wanted: Notify,
     checks: watch::Sender<()>,
@@ -34,6 +37,8 @@ pub struct LoginState {
     receiver: Mutex<Option<mpsc::Receiver<LoginCall>>>,
     failure: ArcSwapOption<LoginError>,
     tried_addresses: ArcSwap<HashSet<String>>,
+    /// The provider sends refresh tokens only for the scope `offline_access`.
+    is_offline: AtomicBool,
 }
 
 /// The result of the last request for a provider's metadata.
@@ -50,6 +55,8 @@ pub struct ProviderStatus {
 pub enum LoginCall {
     /// Exchange the code of a browser that has returned.
     Finish(Box<ReturnedLogin>, oneshot::Sender<Result<CompletedLogin, LoginError>>),
+    /// Spend the refresh token of a session. There is no reply if the provider fails.
+    Renew(Box<SessionRecord>, oneshot::Sender<SessionRecord>),
     /// Find out whether this redirect address is registered. If it is not, no browser returns.
     TryAddress(String),
 }
@@ -71,6 +78,11 @@ impl LoginState {
     /// What is known about the provider.
     pub fn status(&self) -> Arc<ProviderStatus> {
         self.status.load_full()
+    }
+
+    /// The client for an authorization request.
+    pub fn client(&self) -> Client<'_> {
+        Client { is_offline: self.is_offline.load(Relaxed), ..self.config.client() }
     }
 
     /// Unless the status is recent, has it renewed, and returns a future that ends when it is.
@@ -111,7 +123,7 @@ impl LoginState {
 
 /// For the control plane.
 impl LoginState {
-    fn new(config: &Arc<LoginProvider>) -> Self {
+    fn new(config: &Arc<OpenIdClient>) -> Self {
         let (calls, receiver) = mpsc::channel(MAX_WAITING_CALLS);
         Self {
             config: Arc::clone(config),
@@ -122,7 +134,20 @@ impl LoginState {
             receiver: Mutex::new(Some(receiver)),
             failure: ArcSwapOption::empty(),
             tried_addresses: ArcSwap::default(),
+            is_offline: AtomicBool::new(false),
         }
+    }
+
+    /// The next version of a session; `None` if the provider has given no answer about its user.
+    pub async fn renew(&self, record: SessionRecord) -> Option<SessionRecord> {
+        let (reply, result) = oneshot::channel();
+        self.calls.try_send(LoginCall::Renew(Box::new(record), reply)).ok()?;
+        result.await.ok()
+    }
+
+    /// Has the following logins ask for the scope `offline_access`.
+    pub fn ask_for_offline_access(&self) {
+        self.is_offline.store(true, Relaxed);
     }
 
     /// The calls of workers; `None` after the first time.
@@ -186,13 +211,11 @@ impl std::fmt::Debug for LoginCall {
 
 /// The states for a new configuration, with those of `before` whose tables are unchanged.
 pub(crate) fn states_for(config: &Config, before: &[Arc<LoginState>]) -> Vec<Arc<LoginState>> {
-    config.logins.iter().map(|provider| state_of(provider, before)).collect()
+    let clients = config.logins.iter().filter_map(|login| login.client.as_ref());
+    clients.map(|client| state_of(client, before)).collect()
 }
 
-pub(crate) fn state_of(
-    provider: &Arc<LoginProvider>,
-    known: &[Arc<LoginState>],
-) -> Arc<LoginState> {
+pub(crate) fn state_of(provider: &Arc<OpenIdClient>, known: &[Arc<LoginState>]) -> Arc<LoginState> {
     let same = known.iter().find(|state| state.config == *provider);
     same.map_or_else(|| Arc::new(LoginState::new(provider)), Arc::clone)
 }

@@ -6,4 +6,5 @@ pub(crate) mod jwt;
 pub(crate) mod key_refresh;
 pub(crate) mod limits;
 pub(crate) mod login;
+pub(crate) mod renewals;
 pub(crate) mod sharing;

@@ -5,7 +5,7 @@ use std::any::Any;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::{HeaderPatterns, Jwt, Listener, LoginProvider, Route};
+use evenkeel_config::{HeaderPatterns, Jwt, Listener, OpenIdClient, Route};
 
 use crate::access::bandwidth::BandwidthLimits;
 use crate::access::firewall::FirewallRecord;
@@ -93,7 +93,7 @@ impl FilterInput<'_> {
     }
 
     /// The state of a login provider, whose calls the control plane serves.
-    pub fn login(&self, provider: &Arc<LoginProvider>) -> Arc<LoginState> {
+    pub fn login(&self, provider: &Arc<OpenIdClient>) -> Arc<LoginState> {
         login::state_of(provider, self.logins)
     }
 }

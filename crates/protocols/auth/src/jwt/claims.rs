@@ -9,7 +9,7 @@ use serde_json::{Map, Value};
 use super::strict_json::JsonObject;
 
 /// The claims of a verified token.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Claims {
     all: Map<String, Value>,
     not_before: Option<Duration>,

@@ -8,7 +8,7 @@ use evenkeel_types::Reason;
 use serde::{Deserialize, Serialize};
 
 use super::seal::{Binding, SealingKeys, Seed, derive};
-use super::{Client, LoginError, Metadata, form, quoted};
+use super::{Client, LoginError, Metadata, OFFLINE_SCOPE, form, quoted};
 
 const PURPOSE: &str = "state";
 /// Enough to register, or to reset a password.
@@ -25,6 +25,9 @@ pub struct Attempt {
     browser: String,
     began: u64,
     target: String,
+    /// The host at which it has begun, if the login has a `host` of its own that the browser passes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub host: Option<String>,
     /// An earlier attempt has failed in a way that another one may cure.
     #[serde(rename = "retry")]
     pub is_retry: bool,
@@ -54,18 +57,12 @@ pub struct Callback {
 impl Attempt {
     /// `target` is the path and query that the browser has asked for, and `browser` its cookie.
     pub fn new(target: &str, browser: &[u8], now: Duration, seed: Seed) -> Self {
-        let path = target.split('?').next().unwrap_or_default();
-        let is_usable = |text: &&str| {
-            text.starts_with('/')
-                && text.len() <= MAX_TARGET_BYTES
-                && !text.contains(char::is_control)
-        };
-
         Self {
             secret: seed.text("attempt"),
             browser: hash(browser),
             began: now.as_secs(),
-            target: [target, path].into_iter().find(is_usable).unwrap_or("/").to_owned(),
+            target: local_target(target).to_owned(),
+            host: None,
             is_retry: false,
         }
     }
@@ -96,7 +93,10 @@ impl Attempt {
         state: &str,
         prompt: Prompt,
     ) -> String {
-        let (scope, nonce) = (client.scopes.join(" "), self.nonce());
+        let (mut scope, nonce) = (client.scopes.join(" "), self.nonce());
+        if client.is_offline {
+            scope.extend([" ", OFFLINE_SCOPE]);
+        }
         let challenge = hash(self.verifier().as_bytes());
         let mut parameters = vec![
             ("response_type", "code"),
@@ -153,6 +153,11 @@ impl Callback {
         keys.open(PURPOSE, binding, self.state.as_deref()?)
     }
 
+    /// Whether a provider has only said that it must see the user first (Core §3.1.2.6).
+    pub fn only_needs_user(&self) -> bool {
+        self.error.as_ref().is_some_and(|error| error.ends_with("_required"))
+    }
+
     /// The authorization code.
     ///
     /// # Errors
@@ -176,6 +181,15 @@ impl Callback {
         let code = self.code.as_deref().filter(|code| !code.is_empty());
         code.ok_or(LoginError::new(Reason::LoginMismatch, "a browser has returned without a code"))
     }
+}
+
+/// What a login returns to instead of `target`: a path that fits into a URL, and maybe its query.
+pub fn local_target(target: &str) -> &str {
+    let path = target.split('?').next().unwrap_or_default();
+    let is_usable = |text: &&str| {
+        text.starts_with('/') && text.len() <= MAX_TARGET_BYTES && !text.contains(char::is_control)
+    };
+    [target, path].into_iter().find(is_usable).unwrap_or("/")
 }
 
 fn hash(bytes: &[u8]) -> String {

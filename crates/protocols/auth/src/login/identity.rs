@@ -1,6 +1,6 @@
 //! All that a provider has said about a user.
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::LoginError;
 use crate::jwt::Claims;
@@ -20,6 +20,16 @@ pub struct Identity {
 impl Identity {
     pub(super) fn new(token: Claims) -> Self {
         Self { token, userinfo: None }
+    }
+
+    /// A user of a password file. The operator has chosen the name, so an address counts as verified.
+    pub fn of_user(name: &str) -> Self {
+        let mut claims = json!({ "sub": name, "preferred_username": name, "name": name });
+        if name.contains('@') {
+            claims[EMAIL] = name.into();
+            claims[VERIFIED_CLAIMS[0]] = true.into();
+        }
+        Self::new(Claims::parse(claims.to_string().as_bytes()).unwrap_or_default())
     }
 
     /// Adds the response of the userinfo endpoint (Core §5.3.2).

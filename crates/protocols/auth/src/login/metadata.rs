@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::internal_url::InternalUrl;
-use super::{Client, LoginError, LogoutHint, form, quoted};
+use super::{Client, LoginError, LogoutHint, OFFLINE_SCOPE, form, quoted};
 
 const GOOGLE: &str = "https://accounts.google.com";
 const BROWSER_ENDPOINTS: [&str; 2] = ["authorization_endpoint", "end_session_endpoint"];
@@ -23,6 +23,8 @@ pub struct Metadata {
     pub jwks_uri: Option<String>,
     /// The provider may sign ID tokens with the client's secret.
     pub offers_hmac: bool,
+    /// It lists the scope `offline_access`.
+    pub offers_offline_access: bool,
     pub(super) end_session_endpoint: Option<String>,
     /// The method to try first.
     pub auth_method: AuthMethod,
@@ -115,6 +117,7 @@ impl Metadata {
             userinfo_endpoint: optional("userinfo_endpoint")?,
             jwks_uri: if has_no_keys { None } else { Some(required("jwks_uri")?) },
             offers_hmac: algorithms.iter().any(|name| name.starts_with("HS")),
+            offers_offline_access: list("scopes_supported").contains(&OFFLINE_SCOPE),
             end_session_endpoint: optional("end_session_endpoint")?,
             auth_method: if needs_post { AuthMethod::Post } else { AuthMethod::Basic },
             names_issuer: all["authorization_response_iss_parameter_supported"] == true,

@@ -64,6 +64,11 @@ impl SealingKeys {
         (!keys.is_empty()).then(|| Self { keys: keys.into(), fingerprints })
     }
 
+    /// Keys for a login with passwords. `None` without a secret.
+    pub fn for_users(secrets: &[String]) -> Option<Self> {
+        Self::new(secrets, "users", "")
+    }
+
     /// One value for each key, from which the key cannot be recovered.
     pub fn fingerprints(&self) -> &[[u8; 32]] {
         &self.fingerprints

@@ -13,12 +13,16 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::LoginError;
+use super::grant::Grant;
 use super::identity::{EMAIL, Identity};
 use super::seal::{Binding, SealingKeys, Seed, derive};
 
 const PURPOSE: &str = "session";
 /// Browsers drop a cookie whose name and value have more than 4,096 bytes.
 const MAX_COOKIE_BYTES: usize = 3_900;
+/// A proxy in front, such as nginx, rejects a response whose head has more than 4 KiB, and the response
+/// of a target may carry a renewed cookie.
+const MAX_BYTES_WITH_TOKEN: usize = 2_800;
 /// The longest e-mail address fits.
 const MAX_WHOLE_BYTES: usize = 260;
 const MAX_NAME_CHARS: usize = 100;
@@ -36,6 +40,9 @@ pub struct Session {
     /// The hash of the scopes that were requested, if a claim is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     scopes: Option<u32>,
+    /// `None` if the provider has sent no refresh token.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grant: Option<Grant>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,7 +75,19 @@ impl Session {
     /// A session without claims. `now` is the time since the Unix epoch.
     pub fn new(identity: &Identity, now: Duration) -> Self {
         let name = identity.name().chars().take(MAX_NAME_CHARS).collect();
-        Self { issued: now.as_secs(), name, subject: None, claims: BTreeMap::new(), scopes: None }
+        let claims = BTreeMap::new();
+        Self { issued: now.as_secs(), name, subject: None, claims, scopes: None, grant: None }
+    }
+
+    /// When the user has logged in, since the Unix epoch.
+    pub fn issued(&self) -> Duration {
+        Duration::from_secs(self.issued)
+    }
+
+    /// Whether it is a later version of the other session.
+    pub fn succeeds(&self, other: &Self) -> bool {
+        let generation = |session: &Self| session.grant.as_ref().map(|grant| grant.generation);
+        generation(self) > generation(other)
     }
 
     /// Keeps what [`user`](Self::user) needs.
@@ -161,10 +180,10 @@ impl Session {
 
     /// When it ends, since the Unix epoch.
     pub fn expires(&self, lifetime: Duration) -> Duration {
-        Duration::from_secs(self.issued).saturating_add(lifetime)
+        self.issued().saturating_add(lifetime)
     }
 
-    /// The value of the cookie.
+    /// The value of the cookie. A refresh token that does not fit is left out.
     ///
     /// # Errors
     /// `LoginTooLarge` if a browser would drop it, and then ask for a login again and again.
@@ -176,6 +195,12 @@ impl Session {
     ) -> Result<String, LoginError> {
         let sealed = keys.seal(PURPOSE, binding, self, seed);
         let sealed = sealed.ok_or(LoginError::new(Reason::Internal, "the cipher has failed"))?;
+        let has_token = self.grant.as_ref().is_some_and(|grant| grant.token.is_some());
+        if has_token && sealed.len() > MAX_BYTES_WITH_TOKEN {
+            let mut shorter = self.clone();
+            shorter.forget_token();
+            return shorter.seal(keys, binding, seed);
+        }
         if sealed.len() <= MAX_COOKIE_BYTES {
             return Ok(sealed);
         }
@@ -193,6 +218,12 @@ impl Session {
     /// `None` unless it was sealed for this place. It may have expired.
     pub fn open(keys: &SealingKeys, binding: Binding<'_>, cookie: &str) -> Option<Self> {
         keys.open(PURPOSE, binding, cookie)
+    }
+
+    pub(super) fn forget_token(&mut self) {
+        if let Some(grant) = &mut self.grant {
+            grant.token = None;
+        }
     }
 }
 

@@ -137,3 +137,68 @@ fn parameters_survive_their_encoding() {
     assert_eq!(code("code=a+b%zz%+1%4"), "a b%zz% 1%4");
     assert_eq!(form::add_to_url("/a?p=1", &[("q", "2 3")]), "/a?p=1&q=2%203");
 }
+
+#[test]
+fn only_an_answer_about_the_token_is_a_refusal() {
+    for (status, body, expected) in [
+        (200, json!({ "access_token": "a" }), Some(true)),
+        (400, json!({ "error": "invalid_grant" }), Some(false)),
+        (401, json!({ "error": "invalid_grant" }), Some(false)),
+        (403, json!({ "error": "access_denied" }), Some(false)),
+        (400, json!({ "error": "invalid_request" }), Some(false)),
+        (400, json!({ "error": "unauthorized_client" }), Some(false)),
+        (400, json!({ "error": "temporarily_unavailable" }), None),
+        (401, json!({ "error": "invalid_client" }), None),
+        (429, json!({ "error": "too_many_requests" }), None),
+        (500, json!({ "error": "invalid_grant" }), None),
+        (404, json!({ "error": "not_found" }), None),
+        (403, json!("a page of a firewall"), None),
+        (200, json!("a page about maintenance"), None),
+    ] {
+        let result = Refresh::parse(status, body.to_string().as_bytes());
+        let is_granted = result.ok().map(|refresh| matches!(refresh, Refresh::Granted(..)));
+        assert_eq!(is_granted, expected, "{status} {body}");
+    }
+}
+
+#[test]
+fn a_long_refresh_token_stays_out_of_the_cookie() {
+    let (keys, user) = (keys(&["a"]), Identity::of_user("anna"));
+    for (length, is_kept) in [(1_500, true), (5_000, false)] {
+        let terms = GrantTerms { refresh_token: Some("r".repeat(length)), expires_in: None };
+        let mut session = Session::new(&user, NOW);
+        session.grant = Grant::new(&terms, &user, 1, NOW, SEED);
+
+        let opened = Session::open(&keys, HERE, &session.seal(&keys, HERE, SEED).unwrap());
+        assert_eq!(opened.unwrap().grant.unwrap().token.is_some(), is_kept);
+    }
+}
+
+#[test]
+fn a_proof_ends_with_its_password_and_has_one_purpose() {
+    const HASH: &str = "{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=";
+    let users = |text: &str| crate::Users::parse(text).unwrap();
+    let keys = SealingKeys::for_users(&["secret".into()]).unwrap();
+
+    let proof = UserProof::new(&users(&format!("anna:{HASH}")), "anna", NOW).unwrap();
+    let cookie = proof.seal(ProofPurpose::Session, &keys, HERE, SEED).unwrap();
+    let opens = |purpose, text: &str| {
+        UserProof::open(purpose, &keys, HERE, &users(text), &cookie).is_some()
+    };
+
+    assert!(opens(ProofPurpose::Session, &format!("anna:{HASH}\nben:{HASH}")));
+    assert!(!opens(ProofPurpose::KnownBrowser, &format!("anna:{HASH}")));
+    assert!(!opens(ProofPurpose::Session, &format!("ben:{HASH}")));
+    assert!(!opens(ProofPurpose::Session, &format!("anna:{}", HASH.replace("5en", "6en"))));
+}
+
+#[test]
+fn a_ticket_belongs_to_one_browser_for_two_minutes() {
+    let users = crate::Users::parse("anna:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=").unwrap();
+    let proof = UserProof::new(&users, "anna", NOW).unwrap();
+    let ticket = Ticket::new(Attempt::new("/", b"one", NOW, SEED), proof, NOW);
+
+    assert!(ticket.belongs_to(b"one", NOW + Duration::from_secs(119)));
+    assert!(!ticket.belongs_to(b"one", NOW + Duration::from_secs(120)));
+    assert!(!ticket.belongs_to(b"other", NOW));
+}

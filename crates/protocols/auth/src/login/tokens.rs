@@ -8,7 +8,8 @@ use evenkeel_types::percent::encode_component;
 use serde_json::Value;
 
 use super::{
-    Attempt, AuthMethod, Client, Identity, LoginError, LogoutHint, Metadata, form, quoted,
+    Attempt, AuthMethod, Client, GrantTerms, Identity, LoginError, LogoutHint, Metadata, form,
+    quoted,
 };
 use crate::jwt::{Claims, ValidationRules, VerifyingKeys, names_hmac};
 
@@ -23,11 +24,21 @@ pub struct TokenRequest {
     pub body: String,
 }
 
-/// A successful response of the token endpoint. A refresh token is ignored.
+/// A successful response of the token endpoint.
 pub struct Tokens {
     /// For the userinfo endpoint. It fits into a header.
     pub access_token: String,
     id_token: String,
+    /// The refresh token, if there is one.
+    pub terms: GrantTerms,
+}
+
+/// The provider's response to a refresh token.
+pub enum Refresh {
+    /// The user is still welcome. There are no tokens without a new ID token (Core §12.2).
+    Granted(GrantTerms, Option<Tokens>),
+    /// The provider no longer accepts the token.
+    Refused,
 }
 
 impl TokenRequest {
@@ -40,13 +51,26 @@ impl TokenRequest {
         redirect_uri: &str,
     ) -> Self {
         let verifier = attempt.verifier();
-        let mut parameters = vec![
+        let parameters = vec![
             ("grant_type", "authorization_code"),
             ("code", code),
             ("redirect_uri", redirect_uri),
             ("code_verifier", &verifier),
         ];
+        Self::authenticated(method, client, parameters)
+    }
 
+    /// The request that spends a refresh token.
+    pub fn refresh(method: AuthMethod, client: Client<'_>, token: &str) -> Self {
+        let parameters = vec![("grant_type", "refresh_token"), ("refresh_token", token)];
+        Self::authenticated(method, client, parameters)
+    }
+
+    fn authenticated<'p>(
+        method: AuthMethod,
+        client: Client<'p>,
+        mut parameters: Vec<(&'p str, &'p str)>,
+    ) -> Self {
         let mut authorization = None;
         match client.secret {
             None => parameters.push(("client_id", client.id)),
@@ -68,8 +92,8 @@ impl Tokens {
     /// # Errors
     /// `LoginMismatch` if only this code is at fault, and otherwise what is wrong with the set-up.
     pub fn parse(status: u16, body: &[u8]) -> Result<Self, LoginError> {
-        let members = Claims::parse(body);
-        let text = |name| members.as_ref()?.get(name)?.as_str().filter(|text| !text.is_empty());
+        let members = Claims::parse(body).unwrap_or_default();
+        let text = |name| member(&members, name);
         if status != 200 || text("error").is_some() {
             return Err(rejection(status, text("error"), text("error_description")));
         }
@@ -84,7 +108,8 @@ impl Tokens {
         {
             return Err(LoginError::invalid("its access token is no bearer token"));
         }
-        Ok(Self { access_token: access_token.to_owned(), id_token: id_token.to_owned() })
+        let terms = terms_of(&members);
+        Ok(Self { access_token: access_token.to_owned(), id_token: id_token.to_owned(), terms })
     }
 
     /// `None` if the provider has no logout.
@@ -97,7 +122,8 @@ impl Tokens {
         names_hmac(&self.id_token)
     }
 
-    /// Validates the ID token (Core §3.1.3.7). `now` is the time since the Unix epoch.
+    /// Validates the ID token (Core §3.1.3.7). A refreshed one has no `attempt`. `now` is the time since
+    /// the Unix epoch.
     ///
     /// # Errors
     /// `LoginClock` or `LoginInvalid`.
@@ -106,7 +132,7 @@ impl Tokens {
         keys: &VerifyingKeys,
         metadata: &Metadata,
         client: Client<'_>,
-        attempt: &Attempt,
+        attempt: Option<&Attempt>,
         now: Duration,
     ) -> Result<Identity, LoginError> {
         // Times are checked below, where a wrong clock can be told from a missing claim.
@@ -126,11 +152,13 @@ impl Tokens {
             None => audiences.len() == 1,
         };
 
+        let has_nonce = attempt.is_none_or(|attempt| text("nonce") == Some(&attempt.nonce()));
+
         for (is_valid, fault) in [
             (text("iss").is_some_and(|name| metadata.is_issuer(name)), "has another `iss`"),
             (audiences.iter().any(|one| one == client.id), "has another `aud`"),
             (names_client, "has another `azp`, or several audiences without one"),
-            (text("nonce") == Some(&attempt.nonce()), "has another `nonce`"),
+            (has_nonce, "has another `nonce`"),
             (text("sub").is_some_and(|name| (1..=255).contains(&name.len())), "has no valid `sub`"),
         ] {
             if !is_valid {
@@ -140,6 +168,43 @@ impl Tokens {
 
         check_times(&claims, now)?;
         Ok(Identity::new(claims))
+    }
+}
+
+impl Refresh {
+    /// Reads the response of the token endpoint.
+    ///
+    /// # Errors
+    /// If it says nothing about the user: the provider, a proxy before it, or the set-up is at fault.
+    pub fn parse(status: u16, body: &[u8]) -> Result<Self, LoginError> {
+        let members = Claims::parse(body).unwrap_or_default();
+        let error = member(&members, "error");
+        if status == 200 && error.is_none() && member(&members, "access_token").is_some() {
+            return Ok(Self::Granted(terms_of(&members), Tokens::parse(status, body).ok()));
+        }
+
+        // Providers refuse with many words besides `invalid_grant`, so the others are listed.
+        let failure = rejection(status, error, member(&members, "error_description"));
+        let is_refusal = match error {
+            _ if !matches!(status, 200 | 400 | 401 | 403) => false,
+            Some("invalid_grant") => true,
+            None | Some("server_error" | "temporarily_unavailable" | "slow_down") => false,
+            Some(_) => failure.reason != Reason::LoginClientRejected,
+        };
+        if is_refusal { Ok(Self::Refused) } else { Err(failure) }
+    }
+}
+
+fn member<'m>(members: &'m Claims, name: &str) -> Option<&'m str> {
+    members.get(name)?.as_str().filter(|text| !text.is_empty())
+}
+
+fn terms_of(members: &Claims) -> GrantTerms {
+    // ADFS sends the number as a string.
+    let seconds = members.text("expires_in").and_then(|text| text.parse().ok());
+    GrantTerms {
+        refresh_token: member(members, "refresh_token").map(str::to_owned),
+        expires_in: seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok()),
     }
 }
 

@@ -4,7 +4,7 @@ use evenkeel_net::{Probing, Relay, RelayDirection, RelayTimeouts};
 use evenkeel_types::{HandoverRecord, Reason};
 
 use super::{ConnectionNext, Exchange};
-use crate::filters::throttle;
+use crate::filters::{SessionWatch, throttle};
 use crate::message::response::Response;
 use crate::sources::pool::PoolSource;
 use crate::upgraded_relay::{self, UpgradedRelay};
@@ -48,6 +48,7 @@ impl Exchange<'_> {
             drain: self.drain,
             is_stream: self.client.is_stream(),
             client_socket: self.client.socket(),
+            session: SessionWatch::of(&self.request.filter_state),
         };
         let describe = || {
             let mut record = HandoverRecord::default();

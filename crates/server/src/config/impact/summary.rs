@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use evenkeel_admin::is_implied_redirect;
 use evenkeel_config::edit::{RouteKeys, redirect_route_name};
-use evenkeel_config::{Action, Change, ChangeSubject, Config, Pool, Route, route_texts};
+use evenkeel_config::{
+    Action, BasicAuth, Change, ChangeSubject, Config, Pool, Route, RouteLogin, route_texts,
+};
 
 /// Further sentences about sites are only counted.
 const MAX_SENTENCES: usize = 8;
@@ -13,6 +15,14 @@ const MAX_NAMES: usize = 4;
 
 /// The keys of a route that have sentences of their own.
 const DESCRIBED_KEYS: [&str; 5] = ["pool", "redirect", "maintenance", "basic_auth", "allow"];
+
+/// The guards of a site that have users of their own.
+#[derive(PartialEq)]
+struct Passwords<'c> {
+    prompt: Option<&'c BasicAuth>,
+    login: Option<&'c RouteLogin>,
+    hashes: &'c [(String, String)],
+}
 
 /// A site with everything that belongs to it.
 #[derive(PartialEq)]
@@ -66,10 +76,10 @@ impl Site<'_> {
         let guards = &self.main.policies.access_control;
 
         let mut conditions = Vec::new();
-        if guards.basic_auth.is_some() {
+        if self.passwords().is_some() {
             conditions.push(self.password());
         }
-        if guards.login.is_some() {
+        if guards.login.as_ref().is_some_and(|login| !login.provider.is_inline) {
             conditions.push("with a login".to_owned());
         }
         if let Some(allowed) = &guards.access.allow {
@@ -120,9 +130,7 @@ impl Site<'_> {
 
     fn password_changes_since(&self, old: &Self) -> Vec<String> {
         let name = &self.main.label;
-        let auths = [old, self].map(|site| site.main.policies.access_control.basic_auth.as_ref());
-
-        let (before, after) = match auths {
+        let (before, after) = match [old.passwords(), self.passwords()] {
             [Some(before), Some(after)] if before != after => (before, after),
             [None, Some(_)] => return vec![format!("Protects {name} {}.", self.password())],
             [Some(_), None] => return vec![format!("Removes the password from {name}.")],
@@ -132,7 +140,7 @@ impl Site<'_> {
         let mut known: BTreeMap<_, _> =
             before.hashes.iter().map(|(user, hash)| (user, hash)).collect();
         let mut sentences = Vec::new();
-        for (user, hash) in &after.hashes {
+        for (user, hash) in after.hashes {
             match known.remove(user) {
                 None => sentences.push(format!("Adds the user {user} to {name}.")),
                 Some(old) if old != hash => {
@@ -143,6 +151,11 @@ impl Site<'_> {
         }
         sentences.extend(known.keys().map(|user| format!("Removes the user {user} from {name}.")));
 
+        match [before.login, after.login] {
+            [None, Some(_)] => sentences.push(format!("Gives {name} a login page.")),
+            [Some(_), None] => sentences.push(format!("Removes the login page from {name}.")),
+            _ => {}
+        }
         if sentences.is_empty() {
             sentences.push(format!("Changes how {name} asks for passwords."));
         }
@@ -154,6 +167,18 @@ impl Site<'_> {
         let mut keys: BTreeSet<_> = before.json().keys().chain(after.json().keys()).collect();
         keys.retain(|key| before.json().get(*key) != after.json().get(*key));
         keys.retain(|key| !DESCRIBED_KEYS.contains(&key.as_str()));
+
+        let has_own_users = |site: &Self| {
+            site.main
+                .policies
+                .access_control
+                .login
+                .as_ref()
+                .is_none_or(|login| login.provider.is_inline)
+        };
+        if has_own_users(old) && has_own_users(self) {
+            keys.retain(|key| *key != "login");
+        }
 
         let key_text = |key: &String| match key.as_str() {
             "when" => "the hosts".to_owned(),
@@ -179,9 +204,19 @@ impl Site<'_> {
         parts
     }
 
+    fn passwords(&self) -> Option<Passwords<'_>> {
+        let guards = &self.main.policies.access_control;
+        let prompt = guards.basic_auth.as_ref();
+        let login = guards.login.as_deref().filter(|login| login.provider.is_inline);
+
+        let hashes =
+            login.map(|login| &login.provider.hashes).or(prompt.map(|auth| &auth.hashes))?;
+        Some(Passwords { prompt, login, hashes })
+    }
+
     fn password(&self) -> String {
-        let auth = self.main.policies.access_control.basic_auth.iter();
-        let users: Vec<_> = auth.flat_map(|auth| &auth.hashes).map(|(user, _)| user).collect();
+        let hashes = self.passwords().map(|own| own.hashes).unwrap_or_default();
+        let users: Vec<_> = hashes.iter().map(|(user, _)| user).collect();
 
         if users.is_empty() {
             "with a password".to_owned()
@@ -383,6 +418,12 @@ mod tests {
             ("", "allow = ['10.0.0.0/8']", "Limits nas.localhost to 10.0.0.0/8."),
             ("", anna, "Protects nas.localhost with a password for anna."),
             (anna, "", "Removes the password from nas.localhost."),
+            (anna, "login.hashes.anna = HASH", "Gives nas.localhost a login page."),
+            (
+                "login.hashes.anna = HASH",
+                "login.hashes = { anna = HASH, bo = HASH }",
+                "Adds the user bo to nas.localhost.",
+            ),
             (
                 anna,
                 "basic_auth.hashes.bo = HASH",

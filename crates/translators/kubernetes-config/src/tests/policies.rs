@@ -467,3 +467,25 @@ fn every_key_of_the_definition_is_accepted() {
         assert_eq!(cluster.policy_problems("a/p"), "", "{key}");
     }
 }
+
+#[test]
+fn a_policy_can_name_a_login_but_not_define_one() {
+    const HASH: &str = "'{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ='";
+    for (keys, expected) in [
+        ("login: {provider: team, require: {sub: anna}}", Some("team")),
+        ("login: {provider: other}", None),
+        (&format!("login: {{hashes: {{eve: {HASH}}}}}"), None),
+        ("login: {users: /etc/passwd}", None),
+    ] {
+        let mut cluster = cluster("");
+        cluster.config =
+            Cluster::with_ingresses(&format!("[login.team]\nhashes.anna = {HASH}")).config;
+        cluster.policy("a/p", "HTTPRoute r", keys);
+
+        let merged = cluster.evaluate("").1;
+        let route = route(&merged, "http", "a.test/app").unwrap();
+        let login = route.policies.access_control.login.as_ref();
+        assert_eq!(login.map(|login| login.provider.name.as_str()), expected, "{keys}");
+        assert_eq!(matches!(route.action, Action::Reject(_)), expected.is_none(), "{keys}");
+    }
+}

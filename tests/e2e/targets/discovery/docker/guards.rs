@@ -1,6 +1,6 @@
 //! Labels that are not understood, and routes that outrank a guard, admit no request.
 
-use evenkeel_testkit::{Evenkeel, Origin, WAIT_TIMEOUT};
+use evenkeel_testkit::{Client, Evenkeel, Origin, TempDir, WAIT_TIMEOUT, wait_until};
 
 use super::labels::{config, labelled, outcome};
 use super::{Daemon, Engine};
@@ -242,4 +242,29 @@ fn equal_priorities_close_only_the_requests_of_both_routers() {
     let guard = format!("{guard}; M.a.ipallowlist.sourcerange=127.0.0.1");
     let site = Site::start(["T.shop.rule=PathPrefix(`/admin/`); T.shop.priority=5", &guard], "");
     site.assert_closed("without the guard").assert("/my/admin", "admin");
+}
+
+#[test]
+fn a_label_can_name_a_login_of_the_file_and_follows_its_users() {
+    let dir = TempDir::new();
+    dir.write("users", "anna:{SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=");
+    let file = dir.expand("[login.team]\nusers = '{dir}/users'\n");
+    let with = |label: &str| Site::start([SHOP, &format!("{ADMIN}; E.admin.{label}")], &file);
+
+    with("login.provider=other").assert_closed("there is no login provider");
+    with("login.hashes.eve={SHA}5en6G6MezRroT3XKqkdPOmY/BfQ=")
+        .assert_closed("cannot have the users");
+
+    let site = with("login.provider=team");
+    site.assert("/admin/x", "login-required").assert("/", "web");
+    let as_anna = || {
+        let mut client = Client::connect(site.proxy.web());
+        client.send("GET /admin/x HTTP/1.1\r\nhost: shop.test\r\n");
+        client.send("authorization: Basic YW5uYTpzZWNyZXQ=\r\n\r\n");
+        client.response("GET").status
+    };
+    assert_eq!(as_anna(), 200);
+
+    dir.write("users", "# nobody\n");
+    wait_until("the removal", WAIT_TIMEOUT, || as_anna() == 401);
 }

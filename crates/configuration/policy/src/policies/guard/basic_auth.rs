@@ -79,7 +79,7 @@ impl Policy for BasicAuthPolicy {
         Some(Authentication::Credentials)
     }
 
-    fn delays_verification(&self) -> bool {
+    fn delays_verification(&self, _: &Policies) -> bool {
         true
     }
 

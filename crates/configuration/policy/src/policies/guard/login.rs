@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use evenkeel_auth::Users;
+
 use super::addresses::covers;
 use crate::model::description::{
     Authentication, Comparison, Effective, HeaderUse, Policy, Role, Secret, fill,
@@ -22,16 +24,18 @@ impl Policy for LoginPolicy {
         policies.access_control.login.is_some()
     }
 
-    fn is_weaker(&self, Comparison { taken, other, listener_jwt }: Comparison<'_>) -> bool {
-        let [taken, other] = [taken, other].map(|policies| &policies.access_control);
-        let Some(wanted) = &other.login else { return false };
+    fn is_weaker(&self, comparison: Comparison<'_>) -> bool {
+        has_weaker_rules(comparison)
+            || users(comparison).is_some_and(|[taken, other]| taken != other)
+    }
 
-        let admits_passwords = taken.basic_auth.is_some() && other.basic_auth.is_none();
-        let admits_tokens =
-            taken.tokens(listener_jwt).is_some() && other.tokens(listener_jwt).is_none();
-        admits_passwords
-            || admits_tokens
-            || !taken.login.as_ref().is_some_and(|own| narrows(own, wanted))
+    /// A new password or a removed user admits nobody else.
+    fn admits_more(&self, comparison: Comparison<'_>) -> bool {
+        let has_new_user = |[new, old]: [Option<&Arc<Users>>; 2]| match new.zip(old) {
+            Some((new, old)) => new.entries().any(|(name, _)| !old.has(name)),
+            None => new != old,
+        };
+        has_weaker_rules(comparison) || users(comparison).is_some_and(has_new_user)
     }
 
     fn inherit(&self, route: &mut Policies, site: &Policies) {
@@ -48,6 +52,11 @@ impl Policy for LoginPolicy {
     }
 
     fn inherits_key(&self, key: &str, own: &tree::Table) -> bool {
+        let accounts = [LOGIN.provider.name(), LOGIN.users.name(), LOGIN.hashes.name()];
+        if accounts.contains(&key) {
+            return !accounts.iter().any(|key| own.contains_key(key));
+        }
+
         let has_claims = own.contains_key(LOGIN.require.name());
         if key == LOGIN.skip_from.name() {
             // Those networks would avoid the route's own rules.
@@ -88,6 +97,10 @@ impl Policy for LoginPolicy {
         Some(Authentication::Credentials)
     }
 
+    fn delays_verification(&self, policies: &Policies) -> bool {
+        policies.access_control.login.as_ref().is_some_and(|login| login.provider.users.is_some())
+    }
+
     fn headers<'p>(&self, route: Effective<'p>) -> Vec<HeaderUse<'p>> {
         let headers = route.policies.access_control.login.iter().flat_map(|login| &login.headers);
         headers.map(|(name, _)| HeaderUse::Verifies(name)).collect()
@@ -98,7 +111,26 @@ impl Policy for LoginPolicy {
     }
 }
 
-/// Whether `own` admits no client that `wanted` rejects.
+fn has_weaker_rules(Comparison { taken, other, listener_jwt }: Comparison<'_>) -> bool {
+    let [taken, other] = [taken, other].map(|policies| &policies.access_control);
+    let Some(wanted) = &other.login else { return false };
+
+    let admits_passwords = taken.basic_auth.is_some() && other.basic_auth.is_none();
+    let admits_tokens =
+        taken.tokens(listener_jwt).is_some() && other.tokens(listener_jwt).is_none();
+    admits_passwords
+        || admits_tokens
+        || !taken.login.as_ref().is_some_and(|own| narrows(own, wanted))
+}
+
+/// The users of both logins, if both routes have one.
+fn users(Comparison { taken, other, .. }: Comparison<'_>) -> Option<[Option<&Arc<Users>>; 2]> {
+    let (taken, other) =
+        taken.access_control.login.as_ref().zip(other.access_control.login.as_ref())?;
+    Some([taken, other].map(|login| login.provider.users.as_ref()))
+}
+
+/// Whether `own` admits no client that `wanted` rejects, if both have the same users.
 fn narrows(own: &RouteLogin, wanted: &RouteLogin) -> bool {
     let has_fewer_emails = || {
         own.emails == wanted.emails

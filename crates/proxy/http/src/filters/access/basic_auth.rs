@@ -1,19 +1,18 @@
 //! `basic_auth`: user names and passwords (RFC 7617).
 
-mod fair_queue;
 mod passwords;
 mod shared_users;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use data_encoding::BASE64;
 use evenkeel_http1::Head;
 use evenkeel_state::{Consumer, ExportedRateLimit, uptime};
 use evenkeel_types::Reason;
 
-use self::passwords::{CheckError, PasswordCheck, PasswordVerifier};
-use super::credentials::{self, Credentials, Schemes};
+use self::passwords::PasswordVerifier;
+use super::credentials::{Credentials, Schemes, basic_credentials, split_basic};
+use super::hashing::{CheckError, PasswordCheck};
 use super::{budget, user};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
@@ -63,8 +62,8 @@ impl BasicAuth {
     ) -> Result<Flow, Reason> {
         let Credentials::Password = self.schemes.choose(ctx)? else { return Ok(Flow::Continue) };
         let passwords = &self.passwords;
-        let credentials = decode(ctx)?;
-        let (name, password) = split(&credentials).ok_or(Reason::CredentialsRefused)?;
+        let credentials = basic_credentials(ctx)?;
+        let (name, password) = split_basic(&credentials).ok_or(Reason::CredentialsRefused)?;
         // The users file only contains names that are valid in a header. If the password turns out
         // wrong, the request is not forwarded.
         if let Some(header) = &passwords.config.user_header
@@ -153,8 +152,8 @@ impl Filter for BasicAuth {
     }
 
     fn explain(&self, ctx: &RequestContext<'_>, _: &FilterState, out: &mut Explanation) {
-        let credentials = decode(ctx).unwrap_or_default();
-        let user = split(&credentials);
+        let credentials = basic_credentials(ctx).unwrap_or_default();
+        let user = split_basic(&credentials);
         let state = match user {
             None => format!(
                 "requires a user of {}, and a password",
@@ -169,23 +168,7 @@ impl Filter for BasicAuth {
     }
 }
 
-/// The user whom a request names.
-pub(in crate::filters) fn user_of(ctx: &RequestContext<'_>) -> Option<String> {
-    split(&decode(ctx).ok()?).map(|(name, _)| name.to_owned())
-}
-
 fn has_fair_queue(ctx: &RequestContext<'_>) -> bool {
     let pool = ctx.route_match.pool(ctx.parse_ctx.view, ctx.pool_index);
     pool.is_some_and(|pool| pool.config.limits.fair)
-}
-
-/// The request's credentials, `NAME:PASSWORD`.
-fn decode(ctx: &RequestContext<'_>) -> Result<Vec<u8>, Reason> {
-    let encoded = credentials::authorization(ctx, "basic").ok_or(Reason::CredentialsMissing)?;
-    BASE64.decode(encoded).map_err(|_| Reason::CredentialsRefused)
-}
-
-fn split(credentials: &[u8]) -> Option<(&str, &[u8])> {
-    let colon = credentials.iter().position(|&b| b == b':')?;
-    Some((std::str::from_utf8(&credentials[..colon]).ok()?, &credentials[colon + 1..]))
 }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use data_encoding::BASE64;
 use evenkeel_config::{Jwt, TokenLocation};
 use evenkeel_http1::{FieldKind, cookie_values};
 use evenkeel_types::Reason;
@@ -102,4 +103,20 @@ pub(super) fn only_value<'v>(
         return Err(Reason::CredentialsRepeated);
     }
     Ok(first.filter(|value| !value.is_empty()))
+}
+
+/// The user whom a request names in `Authorization: Basic`.
+pub(in crate::filters) fn basic_user(ctx: &RequestContext<'_>) -> Option<String> {
+    split_basic(&basic_credentials(ctx).ok()?).map(|(name, _)| name.to_owned())
+}
+
+/// The request's credentials, `NAME:PASSWORD`.
+pub(super) fn basic_credentials(ctx: &RequestContext<'_>) -> Result<Vec<u8>, Reason> {
+    let encoded = authorization(ctx, "basic").ok_or(Reason::CredentialsMissing)?;
+    BASE64.decode(encoded).map_err(|_| Reason::CredentialsRefused)
+}
+
+pub(super) fn split_basic(credentials: &[u8]) -> Option<(&str, &[u8])> {
+    let colon = credentials.iter().position(|&b| b == b':')?;
+    Some((std::str::from_utf8(&credentials[..colon]).ok()?, &credentials[colon + 1..]))
 }

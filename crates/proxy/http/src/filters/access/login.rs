@@ -1,46 +1,69 @@
-//! `login`: admits users by their session, and sends browsers without one to the provider.
+//! `login`: admits users by their session, and sends browsers without one to the form or the provider.
 
 pub(in crate::filters) mod borrowed_route;
+mod browser;
 mod cookies;
+mod decisions;
 mod endpoints;
-mod flow;
+mod form;
+mod guesses;
 mod pages;
+mod password_flow;
+mod provider_flow;
+mod watch;
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
-use evenkeel_auth::jwt::{TokenCache, TokenCacheKey};
-use evenkeel_auth::login::{Prompt, Session};
-use evenkeel_config::{Admission, RouteLogin};
-use evenkeel_http1::{FieldName, Head, Method, cookie_values};
+use evenkeel_auth::jwt::TokenCacheKey;
+use evenkeel_auth::login::Prompt;
+use evenkeel_config::RouteLogin;
+use evenkeel_http1::{FieldName, Head, Method};
 use evenkeel_types::Reason;
 
+use self::browser::{Browser, Frontend, cookies_named, target_of};
 pub(crate) use self::cookies::hide_login_cookies;
+use self::decisions::Decision;
 use self::endpoints::Endpoint;
 pub(crate) use self::endpoints::route_of_login_endpoint;
-use self::flow::{LoginFlow, target_of, unix_time};
+use self::guesses::Guess;
 pub(crate) use self::pages::login_page;
-use super::credentials::{Credentials, Schemes};
+use self::password_flow::PasswordFlow;
+use self::provider_flow::{OpenSession, ProviderFlow};
+pub(crate) use self::watch::SessionWatch;
+use super::credentials::{Credentials, Schemes, basic_credentials, basic_user, split_basic};
+use super::hashing::{CheckError, PasswordCheck};
 use crate::filters::{
-    CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Resumed, Stop,
-    SuspendedRequest,
+    CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
+    Resumed, Stop, SuspendedRequest,
 };
 use crate::message::request_context::prefers_html;
-use crate::type_map::PerWorker;
 
-/// Without TLS, another host of the domain can add cookies of the same name.
-const MAX_SESSION_COOKIES: usize = 4;
+/// In the key of a cached decision: it is for the name in `Authorization`. For a cookie, that number says
+/// whether the client uses TLS.
+const BASIC_SCOPE: u64 = 2;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
     static LAST_NUMBER: AtomicU64 = AtomicU64::new(0);
 
     let config = Arc::clone(ctx.policies()?.access_control.login.as_ref()?);
-    let flow = LoginFlow::new(ctx.input.login(&config.provider));
+    let provider = &config.provider;
+    let front = Frontend::new(provider);
+
+    let accounts = match (&provider.client, &provider.keys) {
+        (Some(client), Some(keys)) => {
+            let (provider, keys) = (ctx.input.login(client), keys.clone());
+            Accounts::Provider(ProviderFlow { front, provider, keys })
+        }
+        _ => {
+            let users = provider.users.clone().unwrap_or_default();
+            Accounts::Passwords(PasswordFlow { front, users })
+        }
+    };
     let number = LAST_NUMBER.fetch_add(1, Relaxed);
-    Some(Box::new(Login { config, flow, schemes: Schemes::of(ctx), number }))
+    Some(Box::new(Login { config, accounts, schemes: Schemes::of(ctx), number }))
 }
 
 /// The user of a request with a session, whether admitted or not.
@@ -51,122 +74,194 @@ pub(super) fn user(state: &FilterState) -> Option<&str> {
 #[derive(Debug)]
 struct Login {
     config: Arc<RouteLogin>,
-    flow: LoginFlow,
+    accounts: Accounts,
     schemes: Schemes,
-    /// Unique per filter, so that a changed rule finds nothing in the workers' caches.
+    /// Unique per filter, so that changed rules or users find nothing in the workers' caches.
     number: u64,
 }
 
-/// What one route has decided about one cookie.
-struct Decision {
-    /// The host for which the cookie has opened.
-    host: Box<str>,
-    user: String,
-    /// The user in the access log.
-    logged_user: String,
-    /// The header lines for targets, or why the user is rejected.
-    result: Result<Vec<u8>, Reason>,
+#[derive(Debug)]
+enum Accounts {
+    Provider(ProviderFlow),
+    Passwords(PasswordFlow),
 }
 
-/// A worker's decisions, so that a request needs neither decryption nor an allocation.
-#[derive(Default)]
-struct Decisions(RefCell<TokenCache<Rc<Decision>>>);
-
-impl PerWorker for Decisions {
-    fn release(&self) {
-        self.0.take();
-    }
+/// A request with `Authorization: Basic`, whose password is being verified.
+struct PendingPassword {
+    check: PasswordCheck,
+    offers_basic: bool,
+    /// For a page: the browser and its target. It may still send a password from the time of `basic_auth`.
+    navigation: Option<(Browser, String)>,
 }
 
 impl Login {
+    fn front(&self) -> &Frontend {
+        match &self.accounts {
+            Accounts::Provider(flow) => &flow.front,
+            Accounts::Passwords(flow) => &flow.front,
+        }
+    }
+
     /// `None` unless the request has a session that can decide the route's rules.
     fn decide(&self, ctx: &RequestContext<'_>) -> Option<Rc<Decision>> {
-        let name = self.flow.cookies.session(ctx.client.is_secure);
-        let values = cookie_values(&ctx.request.fields, name).take(MAX_SESSION_COOKIES);
-        values.filter_map(|value| str::from_utf8(value).ok()).find_map(|cookie| {
-            let cache = ctx.parse_ctx.worker_state.get::<Decisions>();
-            let mut cache = cache.0.borrow_mut();
-
+        let name = self.front().cookies.session(ctx.client.is_secure);
+        cookies_named(ctx, name).find_map(|cookie| {
             let key = TokenCacheKey::new([self.number, ctx.client.is_secure.into()], cookie);
-            let known = cache.find(&key, unix_time());
-            if let Some(known) = known.filter(|known| *known.host == *ctx.request.host_name()) {
-                return Some(known);
-            }
-
-            let (decision, expires) = self.open(ctx, cookie)?;
-            cache.store(key, expires, Rc::clone(&decision));
-            Some(decision)
+            Decision::cached(ctx, key, || self.open(ctx, cookie))
         })
     }
 
     /// Returns the decision, and until when it holds.
     #[cold]
-    fn open(&self, ctx: &RequestContext<'_>, cookie: &str) -> Option<(Rc<Decision>, Duration)> {
-        let provider = &self.config.provider;
-        let host = ctx.request.host_name();
-        let binding = self.flow.binding(host, ctx.client.is_secure);
-
-        let session = Session::open(&provider.keys, binding, cookie)?;
-        let expires = session.expires(provider.lifetime);
-        if expires <= unix_time() || session.predates(&provider.scopes) {
-            return None;
+    fn open(&self, ctx: &RequestContext<'_>, cookie: &str) -> Option<(Decision, Duration)> {
+        match &self.accounts {
+            Accounts::Provider(flow) => {
+                let OpenSession { session, until, new_cookie } = flow.open(ctx, cookie)?;
+                let mut decision = Decision::new(ctx, &flow.front, &self.config, &session)?;
+                decision.new_cookie = new_cookie;
+                Some((decision, until))
+            }
+            Accounts::Passwords(flow) => {
+                let proof = flow.open(ctx, cookie)?;
+                let decision = Decision::of_user(ctx, &flow.front, &self.config, &proof.name)?;
+                Some((decision, proof.expires(self.config.provider.lifetime)))
+            }
         }
-
-        let result = match self.config.admit(&session) {
-            Admission::Undecided => return None,
-            Admission::Admitted(headers) => Ok(self.header_lines(ctx, &headers)),
-            Admission::Rejected(reason, claim) => {
-                self.warn_of_claim(ctx, reason, &claim);
-                Err(reason)
-            }
-        };
-        let decision = Decision {
-            host: host.into(),
-            user: session.name().to_owned(),
-            logged_user: session.user().to_owned(),
-            result,
-        };
-        Some((Rc::new(decision), expires))
     }
 
-    fn header_lines(&self, ctx: &RequestContext<'_>, headers: &[(Box<str>, String)]) -> Vec<u8> {
-        let mut lines = Vec::new();
-        for (name, value) in headers {
-            // A value that a target would read as another one is not passed on.
-            if !value.is_empty() && !value.contains(char::is_control) && value.trim() == value {
-                lines.extend(format!("{name}: {value}\r\n").into_bytes());
-                continue;
-            }
-
-            let detail = format!(
-                "targets get no header {name} for a user, because its claim is missing, or is an \
-                 e-mail address that is not verified"
-            );
-            self.flow.warn(ctx.parse_ctx.worker_state, Reason::LoginClaimMissing, &detail);
-        }
-        lines
-    }
-
-    /// A user with the wrong value is everyday business, but these often mean a wrong set-up.
-    fn warn_of_claim(&self, ctx: &RequestContext<'_>, reason: Reason, claim: &str) {
-        let detail = match reason {
-            Reason::LoginClaimMissing => format!(
-                "the provider has sent no claim {claim:?} for a user; check `scopes`, and which claims \
-                 the provider gives this client"
-            ),
-            Reason::LoginEmailUnverified => {
-                "the provider does not mark a user's address with `email_verified`".to_owned()
-            }
-            _ => return,
-        };
-        self.flow.warn(ctx.parse_ctx.worker_state, reason, &detail);
-    }
-
-    /// Stops a request that has no session.
     #[cold]
+    fn handle_endpoint(
+        &self,
+        endpoint: Endpoint,
+        ctx: &RequestContext<'_>,
+        state: &mut FilterState,
+    ) -> Result<Flow, Stop> {
+        match &self.accounts {
+            _ if ctx.parse_ctx.is_dry_run => Err(Stop::Respond(302)),
+            Accounts::Provider(flow) => flow.handle(endpoint, ctx, state),
+            Accounts::Passwords(flow) => flow.handle(endpoint, ctx, state),
+        }
+    }
+
+    /// Lets a request of a known user pass, or rejects it.
+    fn apply(
+        &self,
+        decision: &Rc<Decision>,
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+        state: &mut FilterState,
+    ) -> Result<Flow, Stop> {
+        state.insert(ctx.parse_ctx.worker_state, Rc::clone(decision));
+        if let Some(cookie) = &decision.new_cookie {
+            let fields = state.response_fields(ctx.parse_ctx.buffers);
+            fields.add("set-cookie", cookie);
+            // A shared cache must not store the cookie, even if the target calls its response public.
+            fields.add("cache-control", "private");
+        }
+
+        match &decision.result {
+            Ok(lines) => head.add_lines(lines),
+            Err(_) if self.config.is_skipped_for(ctx.client_ip()) => {}
+            Err(reason) => {
+                self.front().page(ctx, &target_of(ctx)).reject(
+                    *reason,
+                    Some(&decision.user),
+                    state,
+                );
+                return Err(Stop::Deny(*reason));
+            }
+        }
+        Ok(Flow::Continue)
+    }
+
+    /// Handles a request that has no session.
+    #[cold]
+    fn authenticate(
+        &self,
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+        state: &mut FilterState,
+    ) -> Result<Flow, Stop> {
+        // The session is being renewed, and this result is discarded.
+        if ctx.parse_ctx.reread.is_pending() {
+            return Err(Stop::Deny(Reason::LoginRequired));
+        }
+        if self.config.is_skipped_for(ctx.client_ip()) {
+            return Ok(Flow::Continue);
+        }
+
+        if let Accounts::Passwords(flow) = &self.accounts
+            && let Ok(credentials) = basic_credentials(ctx)
+            && let Some((name, password)) = split_basic(&credentials)
+        {
+            return self.check_password(flow, (name, password), ctx, head, state);
+        }
+        Err(self.challenge(ctx, state))
+    }
+
+    /// Accepts the password of a script or an app.
+    fn check_password(
+        &self,
+        flow: &PasswordFlow,
+        (name, password): (&str, &[u8]),
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+        state: &mut FilterState,
+    ) -> Result<Flow, Stop> {
+        if ctx.parse_ctx.is_dry_run {
+            return Ok(Flow::Suspend);
+        }
+        // The password opens all sites of this login, so the target must not learn it.
+        head.remove("authorization");
+
+        let guess = Guess::new(&guesses::Credentials {
+            login: flow.front.name(),
+            users: &flow.users,
+            name,
+            password,
+            client: ctx.client_ip(),
+            known_browser: None,
+        });
+        let key = TokenCacheKey::new([self.number, BASIC_SCOPE], name);
+        let decide =
+            || Some((Decision::of_user(ctx, &flow.front, &self.config, name)?, Duration::MAX));
+        let decision = if flow.users.has(name) { Decision::cached(ctx, key, decide) } else { None };
+
+        let check = match guess.check() {
+            Ok(Some(check)) => check,
+            Ok(None) => return self.apply(&decision.ok_or(Reason::Internal)?, ctx, head, state),
+            Err(_) if is_browser(ctx) && is_navigation(ctx) => {
+                return Err(self.challenge(ctx, state));
+            }
+            Err(error) => {
+                let fields = state.response_fields(ctx.parse_ctx.buffers);
+                return Err(Stop::Deny(flow.reject(&error, !is_browser(ctx), fields)));
+            }
+        };
+
+        // Later filters see the head first. If the password turns out wrong, it is not forwarded.
+        if let Some(decision) = decision {
+            head.add_lines(decision.result.as_deref().unwrap_or_default());
+            state.insert(ctx.parse_ctx.worker_state, decision);
+        }
+        let is_page = is_browser(ctx) && is_navigation(ctx);
+        let navigation = is_page.then(|| (flow.front.browser(ctx), target_of(ctx)));
+        let pending = PendingPassword { check, offers_basic: !is_browser(ctx), navigation };
+        state.insert(ctx.parse_ctx.worker_state, pending);
+        Ok(Flow::Suspend)
+    }
+
+    /// Stops a request that has no credentials.
     fn challenge(&self, ctx: &RequestContext<'_>, state: &mut FilterState) -> Stop {
-        if is_navigation(ctx) && !ctx.parse_ctx.is_dry_run && !ctx.parse_ctx.is_internal {
-            return self.flow.begin(ctx, &target_of(ctx), Prompt::IfNeeded, state);
+        let (front, target) = (self.front(), target_of(ctx));
+        if is_navigation(ctx) && !ctx.parse_ctx.is_dry_run {
+            return match &self.accounts {
+                Accounts::Provider(flow) => flow.begin(ctx, &target, Prompt::IfNeeded, state),
+                Accounts::Passwords(flow) => {
+                    let step = flow.begin(ctx.parse_ctx.worker, &front.browser(ctx), &target);
+                    front.respond(ctx, &target, step, state)
+                }
+            };
         }
 
         // The filters for passwords and tokens add their challenges.
@@ -174,10 +269,42 @@ impl Login {
             return Stop::Deny(Reason::CredentialsMissing);
         }
 
-        let challenge = format!("Cookie realm=\"{}\"", self.config.provider.name);
-        state.response_fields(ctx.parse_ctx.buffers).add("www-authenticate", challenge);
-        self.flow.page(ctx, &target_of(ctx)).reject(Reason::LoginRequired, None, state);
-        Stop::Deny(Reason::LoginRequired)
+        let offers_basic = matches!(self.accounts, Accounts::Passwords(_)) && !is_browser(ctx);
+        pages::add_challenge(
+            state.response_fields(ctx.parse_ctx.buffers),
+            front.name(),
+            offers_basic,
+        );
+        front.fail(ctx, &target, Reason::LoginRequired, state)
+    }
+}
+
+impl PendingPassword {
+    async fn finish(
+        self,
+        flow: &PasswordFlow,
+        request: &mut SuspendedRequest<'_>,
+    ) -> Result<(), Interrupt> {
+        // The access log must not name a user whom the client has only claimed to be.
+        let decision = request.state.take::<Rc<Decision>>();
+
+        let error = match (request.wait(self.check.result()).await?, decision) {
+            (Ok(()), Some(decision)) => {
+                let rejection = decision.result.as_ref().err().copied();
+                request.state.insert(&request.shared.state, decision);
+                return rejection.map_or(Ok(()), |reason| Err(Interrupt::Reject(reason)));
+            }
+            (Ok(()), None) => CheckError::Rejected(Reason::Internal),
+            (Err(error), _) => error,
+        };
+
+        if let Some((browser, target)) = &self.navigation
+            && let Ok(step) = flow.begin(request.worker, browser, target)
+        {
+            return Err(step.interrupt(request));
+        }
+        let fields = request.state.response_fields(&request.shared.buffers);
+        Err(Interrupt::Reject(flow.reject(&error, self.offers_basic, fields)))
     }
 }
 
@@ -195,28 +322,16 @@ impl Filter for Login {
         if let Some((provider, endpoint)) = Endpoint::of(&ctx.target.path)
             && provider == self.config.provider.name.as_str()
         {
-            return self.flow.handle(endpoint, ctx, state);
+            return self.handle_endpoint(endpoint, ctx, state);
         }
 
         let Credentials::Login = self.schemes.choose(ctx).map_err(Stop::Deny)? else {
             return Ok(Flow::Continue);
         };
-
-        let decision = self.decide(ctx);
-        if let Some(decision) = &decision {
-            state.insert(ctx.parse_ctx.worker_state, Rc::clone(decision));
+        match self.decide(ctx) {
+            Some(decision) => self.apply(&decision, ctx, head, state),
+            None => self.authenticate(ctx, head, state),
         }
-
-        match decision.as_deref() {
-            Some(Decision { result: Ok(lines), .. }) => head.add_lines(lines),
-            _ if self.config.is_skipped_for(ctx.client_ip()) => {}
-            Some(Decision { result: Err(reason), user, .. }) => {
-                self.flow.page(ctx, &target_of(ctx)).reject(*reason, Some(user), state);
-                return Err(Stop::Deny(*reason));
-            }
-            None => return Err(self.challenge(ctx, state)),
-        }
-        Ok(Flow::Continue)
     }
 
     fn authenticates(&self) -> bool {
@@ -224,7 +339,21 @@ impl Filter for Login {
     }
 
     fn resume<'a>(&'a self, request: &'a mut SuspendedRequest<'_>) -> Resumed<'a> {
-        Box::pin(async { Err(self.flow.finish(request).await) })
+        Box::pin(async {
+            match &self.accounts {
+                Accounts::Provider(flow) => Err(flow.finish(request).await),
+                Accounts::Passwords(flow) => match request.state.take::<PendingPassword>() {
+                    Some(pending) => pending.finish(flow, request).await,
+                    None => Err(flow.finish(request).await),
+                },
+            }
+        })
+    }
+
+    /// The password has not been verified, so the user is unknown.
+    fn interrupted(&self, request: &mut SuspendedRequest<'_>) -> Result<(), Reason> {
+        request.state.take::<Rc<Decision>>();
+        Ok(())
     }
 
     fn drops_trailer(&self, name: FieldName<'_>) -> bool {
@@ -235,19 +364,25 @@ impl Filter for Login {
         let RouteLogin { provider, require, emails, .. } = &*self.config;
         let decision = self.decide(ctx);
 
-        let (is_met, text) = match decision.as_deref() {
+        let (is_met, text) = match (decision.as_deref(), &provider.client) {
             _ if !matches!(self.schemes.choose(ctx), Ok(Credentials::Login)) => {
                 (true, "a password or a token decides instead".to_owned())
             }
-            Some(Decision { result: Ok(_), user, .. }) => (true, format!("{user:?} is admitted")),
+            (Some(Decision { result: Ok(_), user, .. }), _) => {
+                (true, format!("{user:?} is admitted"))
+            }
             _ if self.config.is_skipped_for(ctx.client_ip()) => {
                 (true, "the client is in `skip_from`".to_owned())
             }
-            Some(Decision { user, .. }) => (false, format!("{user:?} is not admitted")),
-            None => {
-                let url = provider.issuer.as_ref().unwrap_or(&provider.url.url);
+            (Some(Decision { user, .. }), _) => (false, format!("{user:?} is not admitted")),
+            (None, Some(client)) => {
+                let url = client.issuer.as_ref().unwrap_or(&client.url.url);
                 (false, format!("requires a session; a browser is sent to {url}"))
             }
+            (None, None) => match basic_user(ctx) {
+                Some(name) => (true, format!("the password of {name} is not verified by explain")),
+                None => (false, "requires a session or a password; a browser gets the form".into()),
+            },
         };
 
         let claims = require.iter().map(|(claim, value)| format!("; {claim} = {value}"));
@@ -256,11 +391,21 @@ impl Filter for Login {
     }
 }
 
+/// Browsers send `Sec-Fetch-Site` only over TLS.
+fn is_browser(ctx: &RequestContext<'_>) -> bool {
+    let fields = &ctx.request.fields;
+    fields.find("sec-fetch-site").is_some()
+        || fields.find("user-agent").is_some_and(|agent| agent.starts_with(b"Mozilla/"))
+}
+
 /// Whether a browser is loading a page. A script could not follow a redirect to the provider, and a form
 /// would lose its content.
 fn is_navigation(ctx: &RequestContext<'_>) -> bool {
     let fields = &ctx.request.fields;
-    if ctx.request.method != Method::Get || ctx.request.upgrade.is_some() {
+    if ctx.request.method != Method::Get
+        || ctx.request.upgrade.is_some()
+        || ctx.parse_ctx.is_internal
+    {
         return false;
     }
 

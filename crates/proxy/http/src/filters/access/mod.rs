@@ -10,6 +10,7 @@ pub(super) mod concurrency_limit;
 pub(super) mod credentials;
 pub(super) mod final_request;
 pub(super) mod handshake;
+mod hashing;
 mod host_routes;
 pub(super) mod identity_headers;
 pub(super) mod jwt;

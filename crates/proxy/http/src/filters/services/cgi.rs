@@ -14,7 +14,7 @@ use evenkeel_types::Reason;
 
 use super::files::{FileRequest, may_run};
 use crate::files::lookup::{Role, index_files};
-use crate::filters::access::{basic_auth, credentials};
+use crate::filters::access::credentials;
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
 };
@@ -173,7 +173,7 @@ impl Filter for Cgi {
             root: Arc::clone(&self.root),
             script,
             suffix,
-            user: if self.verifies_user { basic_auth::user_of(ctx) } else { None },
+            user: if self.verifies_user { credentials::basic_user(ctx) } else { None },
         };
         state.insert(ctx.parse_ctx.worker_state, request);
         Ok(Flow::Continue)

@@ -48,6 +48,8 @@ pub(super) fn inner(outer: &KeyDefinition) -> Vec<&'static KeyDefinition> {
         ("jwt", name) if URLS.contains(&name) => true,
         // It would drop the rules of the listener.
         ("jwt", "inherit") => false,
+        // Only the configuration file has the users of a login.
+        ("login", "hashes") => false,
         names if names == (BACKEND.table, BACKEND.key) => false,
         _ => is_harmless(key),
     };

@@ -25,7 +25,7 @@ section! {
     /// The users with their hashes, instead of a file. Unlike a file's content, they are part of the
     /// configuration that the admin API shows. Plans and logs hide them.
     pub hashes: Vec<(String, String)> = map(),
-        read reader.texts(BASIC_AUTH.hashes, |name, _, hash| Some((name.to_owned(), hash.to_owned()))),
+        read reader.texts(BASIC_AUTH.hashes, named_hash),
         print |auth, out| out.pairs(BASIC_AUTH.hashes, &auth.hashes);
     /// The realm that browsers show in the password prompt.
     /// Why this default: Browsers rarely show it.
@@ -36,41 +36,41 @@ section! {
     pub user_header: Option<String> = text("a header name such as \"x-user\"", 64),
         read read_user_header(reader);
 
-    let users = users_of(reader, file.as_deref(), &hashes);
+    let users = users_of(reader, (BASIC_AUTH.users, file.as_deref()), (BASIC_AUTH.hashes, &hashes));
     /// The parsed file, shared by all routes that name it.
     pub users: Arc<Users> => users?;
 }
 
-fn users_of(
-    reader: &Reader<'_, BasicAuthKeys>,
-    file: Option<&str>,
-    hashes: &[(String, String)],
+/// An entry of `hashes`.
+#[expect(clippy::unnecessary_wraps, reason = "the reader of a map takes this signature")]
+pub(super) fn named_hash(name: &str, _: &Item<'_>, hash: &str) -> Option<(String, String)> {
+    Some((name.to_owned(), hash.to_owned()))
+}
+
+/// The users of a table with the keys `users` and `hashes`. Each key comes with its value.
+pub(super) fn users_of<T: Table, F, H>(
+    reader: &Reader<'_, T>,
+    (file_key, file): (Key<T, F>, Option<&str>),
+    (hashes_key, hashes): (Key<T, H>, &[(String, String)]),
 ) -> Option<Arc<Users>> {
     let parsed = reader.cx.shared::<ParsedFiles>();
     let known = &parsed.users;
-    let Some(item) = reader.item(BASIC_AUTH.hashes).filter(|_| !hashes.is_empty()) else {
-        let item = reader.required(BASIC_AUTH.users)?;
+    let Some(item) = reader.item(hashes_key).filter(|_| !hashes.is_empty()) else {
+        let item = reader.required(file_key)?;
         return known.get_or_read(&[file?], || read_users(&item, file?).map(Arc::new));
     };
     if file.is_some() {
-        reader.conflict(
-            BASIC_AUTH.hashes,
-            "`hashes` cannot be used with `users`",
-            "keep one of them",
-        );
+        reader.conflict(hashes_key, "`hashes` cannot be used with `users`", "keep one of them");
     }
 
     let lines: Vec<_> = hashes.iter().map(|(name, hash)| format!("{name}:{hash}")).collect();
     let text = lines.join("\n");
-    known.get_or_read(&[BASIC_AUTH.hashes.name(), &text], || {
+    known.get_or_read(&[hashes_key.name(), &text], || {
         let advice =
             Some("write each hash as `htpasswd -nB NAME` prints it after the colon".to_owned());
         let users = Users::parse(&text)
             .map_err(|bad| item.problem(format!("entry {}: {}", bad.line, bad.what), advice));
-        users
-            .inspect(|users| hint_at_users(&item, BASIC_AUTH.hashes.name(), users))
-            .ok()
-            .map(Arc::new)
+        users.inspect(|users| hint_at_users(&item, hashes_key.name(), users)).ok().map(Arc::new)
     })
 }
 

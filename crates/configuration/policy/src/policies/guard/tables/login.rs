@@ -7,6 +7,7 @@ use evenkeel_auth::login::{ClaimTest, Identity, Session};
 use evenkeel_route::ValueMatcher;
 use evenkeel_types::Reason;
 
+use super::basic_auth::{named_hash, users_of};
 use super::jwt::{header, required_claim};
 use super::login_provider::LoginProvider;
 use crate::addresses::group::{AddressGroup, CLIENTS};
@@ -18,18 +19,38 @@ const ADDRESS: ValueKind = ValueKind::Text {
     max: 254,
 };
 const MAX_ADDRESSES: usize = 10_000;
+/// What [`Identity::of_user`] has.
+const CLAIMS_OF_USERS: [&str; 4] = ["sub", "name", "preferred_username", EMAIL];
 
 section! {
-    /// Requires a [login](../guides/login.md) at an OpenID Connect provider. A browser that asks for a
-    /// page is sent there, and other clients get 401 (`login-required`). It needs one of `require`,
-    /// `emails` and `everyone`. If the route also has `basic_auth` or a `jwt` table of its own, a
-    /// password or a token is accepted instead.
+    /// Requires a [login](../guides/login.md), with a password or at an OpenID Connect provider. A
+    /// browser that asks for a page is sent there, and other clients get 401 (`login-required`). With an
+    /// OpenID Connect provider, it needs one of `require`, `emails` and `everyone`. If the route also has
+    /// `basic_auth` or a `jwt` table of its own, a password or a token is accepted instead.
     LOGIN: LoginKeys = "listener.NAME.route.login", alone provider;
     pub struct RouteLogin, read(reader), validate;
 
-    /// The name of a `[login.NAME]`.
-    provider: Text = text("the name of a login provider", 64).required(),
-        print |login, out| out.text(LOGIN.provider, &login.provider.name);
+    /// The name of a `[login.NAME]`. Required without `users` and `hashes`.
+    provider: Text = text("the name of a login provider", 64),
+        print |login, out| {
+            if !login.provider.is_inline {
+                out.text(LOGIN.provider, &login.provider.name);
+            }
+        };
+    /// A password file. It is short for a `[login.users]` with only that key.
+    users: Option<String> = text("a file name", MAX_PATH_BYTES).privileged(),
+        print |login, out| {
+            if login.provider.is_inline {
+                out.put(LOGIN.users, &login.provider.file);
+            }
+        };
+    /// The users with their hashes. It is short for a `[login.users]` with only that key.
+    hashes: Vec<(String, String)> = map(),
+        print |login, out| {
+            if login.provider.is_inline {
+                out.pairs(LOGIN.hashes, &login.provider.hashes);
+            }
+        };
     /// Claims that the user must have, as for `jwt.require`: `{ groups = "editors" }`. Other users get
     /// 403 (`login-denied`). Those of a route apply in addition to its site's.
     pub require: Vec<(String, ValueMatcher)> = list_map(),
@@ -51,7 +72,7 @@ section! {
     /// inherit this from its site.
     pub skip_from: Vec<AddressGroup> = one_or_list(&CLIENTS, MAX_NETWORKS);
 
-    let provider = reader.required(LOGIN.provider).and_then(|item| LoginProvider::named(&item));
+    let provider = provider_of(reader);
     /// Where users log in.
     pub provider: Arc<LoginProvider> => provider?;
 }
@@ -143,6 +164,8 @@ impl RouteLogin {
         if reader.has(LOGIN.emails) && reader.entries(LOGIN.emails).is_empty() {
             let advice = "write at least one address, or remove `emails`";
             reader.conflict(LOGIN.emails, "`emails` is empty", advice);
+        } else if self.provider.users.is_some() {
+            self.check_claims_of_users(reader);
         } else if self.require.is_empty() && !reader.has(LOGIN.emails) && !self.everyone {
             let advice = "add `emails`, or `require` as in require.groups = \"staff\"; \
                           to admit every account of the provider, write everyone = true";
@@ -154,6 +177,19 @@ impl RouteLogin {
             reader.conflict(LOGIN.require, message, "write these addresses in `emails`");
         }
         self.hint_at_mistakes(reader);
+    }
+
+    fn check_claims_of_users(&self, reader: &Reader<'_, LoginKeys>) {
+        let is_unknown = |claim: &&String| !CLAIMS_OF_USERS.contains(&claim.as_str());
+        let message = |claim| format!("a user with a password has no claim {claim:?}");
+        let advice = "the claim \"sub\" has the user's name";
+
+        for claim in self.require.iter().map(|(claim, _)| claim).filter(is_unknown) {
+            reader.conflict(LOGIN.require, message(claim), advice);
+        }
+        for claim in self.headers.iter().map(|(_, claim)| claim).filter(is_unknown) {
+            reader.conflict(LOGIN.headers, message(claim), advice);
+        }
     }
 
     fn hint_at_mistakes(&self, reader: &Reader<'_, LoginKeys>) {
@@ -168,7 +204,10 @@ impl RouteLogin {
             }
         }
 
-        if !self.emails.is_empty() && !self.provider.scopes.iter().any(|scope| scope == EMAIL) {
+        if let Some(client) = &self.provider.client
+            && !self.emails.is_empty()
+            && !client.scopes.iter().any(|scope| scope == EMAIL)
+        {
             let message =
                 "`emails` needs the user's address, but the scope `email` is not requested";
             reader.cx.hint(&position, message, "add it to `scopes`");
@@ -192,6 +231,30 @@ impl RouteLogin {
             }
         }
     }
+}
+
+fn provider_of(reader: &Reader<'_, LoginKeys>) -> Option<Arc<LoginProvider>> {
+    let file: Option<String> = reader.get(LOGIN.users);
+    let hashes = reader.texts(LOGIN.hashes, named_hash);
+    if file.is_none() && hashes.is_empty() {
+        return LoginProvider::named(&reader.required(LOGIN.provider)?);
+    }
+
+    // Logins without a table share one name, so one source could take the form of another's host.
+    if !reader.cx.source().has_environment() {
+        let message = "a contributed route cannot have the users of a login";
+        let advice =
+            "write them in a [login.NAME] of the configuration file, and name it in `provider`";
+        reader.conflict(LOGIN.hashes, message, advice);
+        return None;
+    }
+    if reader.has(LOGIN.provider) {
+        let message = "`provider` cannot be used with `users` or `hashes`";
+        reader.conflict(LOGIN.provider, message, "keep one of them");
+    }
+
+    let users = users_of(reader, (LOGIN.users, file.as_deref()), (LOGIN.hashes, &hashes))?;
+    LoginProvider::inline(file, hashes, users).map(Arc::new)
 }
 
 fn address(text: &str) -> Result<String, ValueError> {

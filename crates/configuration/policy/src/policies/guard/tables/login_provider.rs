@@ -1,22 +1,23 @@
-//! `[login.NAME]`: an OpenID provider at which users log in.
+//! `[login.NAME]`: the users with passwords, or the OpenID provider, of a login.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_auth::login::{Client, SealingKeys};
-use evenkeel_auth::unwrap_secrets;
+use evenkeel_auth::login::SealingKeys;
+use evenkeel_auth::{Users, unwrap_secrets};
+use evenkeel_route::HostPattern;
 use evenkeel_types::LoginName;
 
+use super::basic_auth::{named_hash, users_of};
 use super::openid::{OpenId, metadata_path};
+use super::openid_client::OpenIdClient;
 use crate::redirects::{is_local, redirect_tls};
 use evenkeel_schema::diagnostics::suggest::nearest;
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::values::secret::{self, Secret, SecretSource};
-use evenkeel_schema::values::service_url::{
-    self, ServiceUrl, ServiceUrlTls, service_url_without_token,
-};
+use evenkeel_schema::values::service_url::{self, ServiceUrl, service_url_without_token};
 
 /// Anyone gets a sealed value by asking for a page, and can then try to guess its key.
 const MIN_SECRET_BYTES: usize = 32;
@@ -25,22 +26,34 @@ const MIN_CLIENT_SECRET_BYTES: usize = 20;
 
 const SCOPE: ValueKind = ValueKind::Text { what: "a scope such as \"groups\"", max: MAX_URL_BYTES };
 const OPENID_SCOPE: &str = "openid";
+const DEFAULT_LIFETIME: Duration = seconds(12 * 3_600);
+/// The name of a login that is written in a route. It is in paths and in the names of cookies.
+const INLINE_NAME: &str = "users";
 
 section! {
-    /// An OpenID Connect provider, at which users [log in](../guides/login.md) for the routes that name
-    /// it in `login`.
+    /// The accounts with which users [log in](../guides/login.md) for the routes that name this table in
+    /// `login`. It needs one of `users`, `hashes` and `openid`.
     LOGIN_PROVIDER: LoginProviderKeys = "login.NAME";
     pub struct LoginProvider, read(reader, name: Option<LoginName>);
 
-    /// The provider's issuer, or the URL of its `/.well-known/openid-configuration`.
-    openid: Text = text("a URL such as \"https://id.example.com\"", MAX_URL_BYTES).required(),
-        print |provider, out| out.text(LOGIN_PROVIDER.openid, &provider.url.url);
+    /// A password file, as for `basic_auth.users`. Its users log in on a page of the balancer. The file
+    /// is read again when it changes.
+    pub users as file: Option<String> = text("a file name", MAX_PATH_BYTES).privileged();
+    /// The users with their hashes, instead of a file, as for `basic_auth.hashes`.
+    pub hashes: Vec<(String, String)> = map(),
+        read reader.texts(LOGIN_PROVIDER.hashes, named_hash),
+        print |provider, out| out.pairs(LOGIN_PROVIDER.hashes, &provider.hashes);
+    /// The issuer of an OpenID Connect provider, or the URL of its `/.well-known/openid-configuration`.
+    openid: Text = text("a URL such as \"https://id.example.com\"", MAX_URL_BYTES),
+        print |provider, out| {
+            out.maybe_text(LOGIN_PROVIDER.openid, provider.client.as_ref().map(|client| &client.url.url));
+        };
     /// The provider's issuer, if `openid` is an [internal URL](../guides/login.md#an-internal-url-for-the-provider)
     /// that only the balancer uses.
     pub issuer: Option<String> = text("a URL such as \"https://id.example.com\"", MAX_URL_BYTES),
         read reader.item(LOGIN_PROVIDER.issuer).and_then(|item| item.read(issuer_url));
-    /// The ID under which the balancer is registered at the provider.
-    pub client_id?: String = text("the ID of a client", MAX_URL_BYTES).required();
+    /// The ID under which the balancer is registered at the provider. Required with `openid`.
+    pub client_id: Option<String> = text("the ID of a client", MAX_URL_BYTES);
     let (client_secret, client_secret_from) =
         secret::read(reader, LOGIN_PROVIDER.client_secret, "CLIENT_SECRET", secret::password).unzip();
     /// The secret of that client. Without this key, the balancer is a public client.
@@ -49,70 +62,101 @@ section! {
     let (secrets, secret_from) = secret::read(reader, LOGIN_PROVIDER.secret, "LOGIN_SECRET", secrets).unzip();
     /// The secret that seals cookies, of at least 32 bytes and the same on all nodes. It may be a list,
     /// separated by white space: the first secret seals, and all of them open. Without this key,
-    /// `client_secret` seals them.
+    /// `client_secret` seals them, or for users with passwords a generated secret.
     pub secret as secret_from: Option<SecretSource> = one(),
         read secret_from;
     /// The scopes that are requested, besides `openid`.
     /// Why this default: Every provider has these, and they give the user's address and name.
     pub scopes as listed_scopes: Vec<String> = one_or_list(&SCOPE, MAX_ENTRIES).or_texts(&["email", "profile"]),
-        parse scope;
-    /// How long a session lasts. Afterwards, the user's next page goes through the provider again.
-    /// Why this default: A working day needs one login, and a disabled user is out by the next.
-    pub lifetime: Duration = time(seconds(1), seconds(400 * 24 * 3_600), seconds(12 * 3_600));
+        parse scope,
+        print |provider, out| {
+            if provider.client.is_some() {
+                out.put(LOGIN_PROVIDER.scopes, &provider.listed_scopes);
+            }
+        };
+    /// How long a session lasts. Afterwards, the user logs in again.
+    /// Why this default: A working day needs one login.
+    pub lifetime: Duration = time(seconds(1), seconds(400 * 24 * 3_600), DEFAULT_LIFETIME);
+    /// The [one host](../guides/login.md#one-login-for-many-hosts) that has the provider's redirect
+    /// address, or the form for passwords. A site with this login must serve it. Without this key, each
+    /// host has its own.
+    pub host: Option<String> = text("a host name such as \"login.example.com\"", MAX_URL_BYTES),
+        read reader.item(LOGIN_PROVIDER.host).and_then(|item| item.read(host_name));
     /// Files with the certificates of trusted authorities. Without this key, those that the system
     /// trusts.
     ca: List = one_or_list(&ValueKind::CustomSyntax { what: "a file with certificates" }, MAX_ENTRIES).privileged(),
         print |provider, out| {
-            let tls = provider.url.tls.iter().chain(&provider.redirect_tls);
-            out.texts(LOGIN_PROVIDER.ca, tls.flat_map(|tls| &tls.ca));
+            if let Some(client) = &provider.client {
+                let tls = client.url.tls.iter().chain(&client.redirect_tls);
+                out.texts(LOGIN_PROVIDER.ca, tls.flat_map(|tls| &tls.ca));
+            }
         };
 
-    let url = metadata_url(reader);
-    let issuers = url.as_ref().map(|url| OpenId::new(issuer.as_ref().unwrap_or(&url.url), true).issuers);
-    let secrets = secrets.or_else(|| derived_secret(reader, client_secret.as_ref()));
-    let keys = secrets.zip(issuers.as_ref()).zip(client_id.as_ref());
-    let keys = keys.and_then(|((secrets, [issuer, _]), id)| SealingKeys::new(&secrets, issuer, id));
-    let scopes = with_openid(&listed_scopes);
-    let is_plain = url.as_ref().is_some_and(|url| url.tls.is_none());
+    let has_users = file.is_some() || !hashes.is_empty();
+    let () = check_kind(reader, has_users);
+    let users = has_users.then(|| {
+        users_of(reader, (LOGIN_PROVIDER.users, file.as_deref()), (LOGIN_PROVIDER.hashes, &hashes))
+    });
+    let written = WrittenClient { issuer: issuer.as_ref(), id: client_id.as_ref(), secret: client_secret, scopes: &listed_scopes, lifetime };
+    let client = (!has_users).then(|| written.read(reader, name.clone(), secrets.clone()));
+    let client = match client { Some(read) => read.map(Some), None => Some(None) };
     /// The table's name.
     pub name: LoginName => name?;
-    /// Where the provider's metadata is.
-    pub url: ServiceUrl => url?;
-    /// For an `http://` URL: how to verify the endpoints that have `https://`.
-    pub redirect_tls: Option<ServiceUrlTls> => if is_plain { redirect_tls(reader, LOGIN_PROVIDER.ca) } else { None };
-    /// The names that the provider may have for itself.
-    pub issuers: [String; 2] => issuers?;
-    /// All scopes that are requested.
-    pub scopes: Vec<String> => scopes;
-    /// The value of `client_secret`.
-    pub client_secret: Option<Secret> => client_secret;
-    /// They seal cookies and the parameter `state`.
-    pub keys: SealingKeys => keys?;
+    /// It is written in the `login` of a route, and has no table.
+    pub is_inline: bool => false;
+    /// `None` with a provider.
+    pub users: Option<Arc<Users>> => match users { Some(read) => Some(read?), None => None };
+    /// They seal cookies and the parameter `state`. `None` for users without `secret`.
+    pub keys: Option<SealingKeys> => match client.as_ref()? {
+        Some((_, keys)) => Some(keys.clone()),
+        None => secrets.and_then(|secrets| SealingKeys::for_users(&secrets)),
+    };
+    /// `None` with users.
+    pub client: Option<Arc<OpenIdClient>> => client?.map(|(client, _)| client);
 }
 
-/// The providers of the file that is being read; `None` for an invalid one. A contribution has no such
-/// list.
-#[derive(Default)]
-struct KnownProviders(RefCell<Option<ProvidersByName>>);
+/// The keys that describe the client of a provider.
+struct WrittenClient<'w> {
+    issuer: Option<&'w String>,
+    id: Option<&'w String>,
+    secret: Option<Secret>,
+    scopes: &'w [String],
+    lifetime: Duration,
+}
 
-type ProvidersByName = BTreeMap<String, Option<Arc<LoginProvider>>>;
+/// The providers of the configuration; `None` for an invalid one.
+#[derive(Default)]
+struct KnownProviders(RefCell<BTreeMap<String, Option<Arc<LoginProvider>>>>);
 
 impl LoginProvider {
-    /// The balancer as the provider knows it.
-    pub fn client(&self) -> Client<'_> {
-        let secret = self.client_secret.as_ref().map(|secret| secret.0.as_str());
-        Client { id: &self.client_id, secret, scopes: &self.scopes }
+    /// The login for users that are written in a route.
+    pub(super) fn inline(
+        file: Option<String>,
+        hashes: Vec<(String, String)>,
+        users: Arc<Users>,
+    ) -> Option<Self> {
+        Some(Self {
+            name: LoginName::new(INLINE_NAME).ok()?,
+            is_inline: true,
+            file,
+            hashes,
+            users: Some(users),
+            lifetime: DEFAULT_LIFETIME,
+            host: None,
+            secret_from: None,
+            keys: None,
+            client: None,
+            issuer: None,
+            client_id: None,
+            client_secret_from: None,
+            listed_scopes: Vec::new(),
+        })
     }
 
-    /// The URL that stands for the issuer in the balancer's own requests, if `issuer` is set.
-    pub fn internal_url(&self) -> Option<String> {
-        let [without_slash, _] = OpenId::new(&self.url.url, true).issuers;
-        self.issuer.is_some().then_some(without_slash)
-    }
-
-    /// The address to which the provider sends users back. `origin` is like `https://example.com`.
-    pub fn redirect_uri(&self, origin: &str) -> String {
-        format!("{origin}/_login/{}/callback", self.name)
+    /// The same login with the new content of a password file; `None` if that changes nothing.
+    pub fn with_users(&self, file: &str, users: &Arc<Users>) -> Option<Self> {
+        let is_outdated = self.file.as_deref() == Some(file) && self.users.as_ref() != Some(users);
+        is_outdated.then(|| Self { users: Some(Arc::clone(users)), ..self.clone() })
     }
 
     /// Its table, to print or to compare.
@@ -126,8 +170,14 @@ impl LoginProvider {
         let all: Vec<_> = all.collect();
         let valid = all.iter().filter_map(|(_, provider)| provider.clone()).collect();
 
-        cx.shared::<KnownProviders>().0.replace(Some(all.into_iter().collect()));
+        cx.shared::<KnownProviders>().0.replace(all.into_iter().collect());
         valid
+    }
+
+    /// Lets contributed routes name the providers of the configuration.
+    pub fn offer_to_contributions(cx: &ReadContext<'_>, all: &[Arc<Self>]) {
+        let named = all.iter().map(|own| (own.name.to_string(), Some(Arc::clone(own))));
+        cx.shared::<KnownProviders>().0.replace(named.collect());
     }
 
     /// The provider that a route names.
@@ -136,22 +186,89 @@ impl LoginProvider {
         let known = item.cx.shared::<KnownProviders>();
         let known = known.0.borrow();
 
-        let Some(known) = &*known else {
-            let advice = "write this route in the configuration file".to_owned();
-            item.problem("only the configuration file can use `login`", Some(advice));
-            return None;
-        };
         if let Some(provider) = known.get(name) {
             return provider.clone();
         }
 
         let advice = match nearest(name, known.keys().map(String::as_str)) {
             Some(near) => format!("did you mean {near:?}?"),
-            None => "add a table [login.NAME], and write that NAME here".to_owned(),
+            None => "add a table [login.NAME] to the configuration file, and write that NAME here"
+                .to_owned(),
         };
         item.problem(format!("there is no login provider {name:?}"), Some(advice));
         None
     }
+}
+
+impl WrittenClient<'_> {
+    /// The client, and the keys of its sessions.
+    fn read(
+        self,
+        reader: &Reader<'_, LoginProviderKeys>,
+        name: Option<LoginName>,
+        secrets: Option<Vec<String>>,
+    ) -> Option<(Arc<OpenIdClient>, SealingKeys)> {
+        if !reader.has(LOGIN_PROVIDER.openid) {
+            return None;
+        }
+        let url = metadata_url(reader);
+        reader.required(LOGIN_PROVIDER.client_id);
+        let secrets = secrets.or_else(|| derived_secret(reader, self.secret.as_ref()));
+
+        let url = url?;
+        let is_plain = url.tls.is_none();
+        let redirect_tls = if is_plain { redirect_tls(reader, LOGIN_PROVIDER.ca) } else { None };
+        let issuers = OpenId::new(self.issuer.unwrap_or(&url.url), true).issuers;
+        let keys = SealingKeys::new(&secrets?, &issuers[0], self.id?)?;
+
+        let client = OpenIdClient {
+            name: name?,
+            url,
+            issuer: self.issuer.cloned(),
+            issuers,
+            redirect_tls,
+            client_id: self.id?.clone(),
+            client_secret: self.secret,
+            scopes: with_openid(self.scopes),
+            lifetime: self.lifetime,
+        };
+        Some((Arc::new(client), keys))
+    }
+}
+
+/// A login has either users or a provider.
+fn check_kind(reader: &Reader<'_, LoginProviderKeys>, has_users: bool) {
+    fn reject<V>(reader: &Reader<'_, LoginProviderKeys>, key: Key<LoginProviderKeys, V>) {
+        if reader.has(key) {
+            let message = format!("`{}` is for a provider, but this login has users", key.name());
+            reader.conflict(key, message, "remove it, or write a second [login.NAME]");
+        }
+    }
+
+    if has_users {
+        reject(reader, LOGIN_PROVIDER.openid);
+        reject(reader, LOGIN_PROVIDER.issuer);
+        reject(reader, LOGIN_PROVIDER.client_id);
+        reject(reader, LOGIN_PROVIDER.client_secret);
+        reject(reader, LOGIN_PROVIDER.scopes);
+        reject(reader, LOGIN_PROVIDER.ca);
+    } else if !reader.has(LOGIN_PROVIDER.openid) && !reader.has(LOGIN_PROVIDER.users) {
+        let advice =
+            "write users = \"FILE\" for a password file, or openid = \"URL\" for a provider";
+        reader.conflict(
+            LOGIN_PROVIDER.openid,
+            "this login has neither `users` nor `openid`",
+            advice,
+        );
+    }
+}
+
+fn host_name(text: &str) -> Result<String, ValueError> {
+    let advice = "write one name without a port, such as \"login.example.com\"";
+    let pattern = text.parse::<HostPattern>();
+    let pattern = pattern.map_err(|error| ValueError::new(error.to_string(), advice))?;
+    let name = pattern.exact().map(str::to_owned);
+    name.ok_or_else(|| ValueError::new(format!("{text:?} stands for several hosts"), advice))
 }
 
 fn metadata_url(reader: &Reader<'_, LoginProviderKeys>) -> Option<ServiceUrl> {

@@ -9,6 +9,7 @@ pub mod login;
 pub mod login_provider;
 pub(crate) mod on_error;
 pub(crate) mod openid;
+pub(crate) mod openid_client;
 pub(crate) mod route_jwt;
 pub mod script;
 pub mod subrequests;

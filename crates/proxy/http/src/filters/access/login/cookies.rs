@@ -1,5 +1,5 @@
-//! The cookies of a login: the session, a random value that ties an attempt to its browser, and the
-//! hint for the logout.
+//! The cookies of a login: the session, a random value that ties an attempt to its browser, the hint
+//! for the logout, and the proof that a user has logged in with this browser before.
 
 use std::time::Duration;
 
@@ -37,18 +37,24 @@ fn host_has_login(ctx: &RequestContext<'_>) -> bool {
         || reachable(view, logins, ctx.request.host_name(), matched).next().is_some()
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct CookieNames {
     session: [String; 2],
     browser: [String; 2],
     logout: [String; 2],
+    known: [String; 2],
 }
 
 impl CookieNames {
     pub(super) fn new(login: &str) -> Self {
         let named = |kind: &str| PREFIXES.map(|prefix| format!("{prefix}{kind}-{login}"));
-        let logout = PATH_PREFIXES.map(|prefix| format!("{prefix}logout-{login}"));
-        Self { session: named("session"), browser: named("browser"), logout }
+        let with_path = |kind: &str| PATH_PREFIXES.map(|prefix| format!("{prefix}{kind}-{login}"));
+        Self {
+            session: named("session"),
+            browser: named("browser"),
+            logout: with_path("logout"),
+            known: with_path("known"),
+        }
     }
 
     pub(super) fn session(&self, is_secure: bool) -> &str {
@@ -57,6 +63,10 @@ impl CookieNames {
 
     pub(super) fn logout(&self, is_secure: bool) -> &str {
         &self.logout[usize::from(is_secure)]
+    }
+
+    pub(super) fn known(&self, is_secure: bool) -> &str {
+        &self.known[usize::from(is_secure)]
     }
 
     pub(super) fn browser(&self, is_secure: bool) -> &str {

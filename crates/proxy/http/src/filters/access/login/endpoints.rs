@@ -9,13 +9,15 @@ use crate::filters::access::host_routes::reachable;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Endpoint {
-    /// The provider sends browsers back here.
+    /// The provider, or the login's `host`, sends browsers back here.
     Callback,
     Logout,
     /// Logs in, whatever the headers of the request are. The query is the page to return to.
     Start,
     /// Logs in anew, with the provider's form. Its query is the page to return to.
     Again,
+    /// The form on the login's `host`, for a browser that comes from another host.
+    Authorize,
 }
 
 impl Endpoint {
@@ -23,12 +25,17 @@ impl Endpoint {
     #[inline]
     pub(super) fn of(path: &str) -> Option<(&str, Self)> {
         let (provider, name) = path.strip_prefix("/_login/")?.split_once('/')?;
-        let all = [Self::Callback, Self::Logout, Self::Start, Self::Again];
+        let all = [Self::Callback, Self::Logout, Self::Start, Self::Again, Self::Authorize];
         Some((provider, all.into_iter().find(|endpoint| endpoint.name() == name)?))
     }
 
     pub(super) fn path(self, provider: &str) -> String {
-        format!("/_login/{provider}/{}", self.name())
+        Self::folder(provider) + self.name()
+    }
+
+    /// What the paths of all endpoints begin with.
+    pub(super) fn folder(provider: &str) -> String {
+        format!("/_login/{provider}/")
     }
 
     fn name(self) -> &'static str {
@@ -37,6 +44,7 @@ impl Endpoint {
             Self::Logout => "logout",
             Self::Start => "start",
             Self::Again => "again",
+            Self::Authorize => "authorize",
         }
     }
 }

@@ -13,8 +13,12 @@ use crate::sources::local::reason_phrase;
 use crate::sources::source::GeneratedResponse;
 use crate::type_map::WorkerState;
 
-const STYLE: &str = "body{font:1.1rem/1.5 system-ui,sans-serif;max-width:36rem;margin:15vh auto;\
-                     padding:0 1rem;overflow-wrap:anywhere}a{margin-right:1.5rem}";
+const STYLE: &str = ":root{color-scheme:light dark}\
+    body{font:1.1rem/1.5 system-ui,sans-serif;max-width:36rem;margin:12vh auto 0;padding:0 1rem;\
+    overflow-wrap:anywhere}body:has(form){max-width:22rem}a{margin-right:1.5rem}\
+    label,input,button{display:block;box-sizing:border-box;width:100%;font:inherit}\
+    input,button{margin:.2rem 0 1rem;padding:.55rem .7rem}button{margin-top:1.6rem}\
+    [role=alert]{border-left:.25rem solid #d33;padding-left:.75rem}";
 
 /// The page for a request that the login has rejected, if its client prefers HTML.
 pub(crate) fn login_page(reason: Reason, state: &FilterState) -> Option<String> {
@@ -69,13 +73,13 @@ impl Page<'_> {
             (None, Reason::LoginRequired) => self.link(&mut html, &start, "Log in"),
             (None, _) => self.link(&mut html, &start, "Try again"),
         }
-        state.insert(self.worker_state, RejectionPage(reason, html));
+        keep_for_rejection(reason, html, self.worker_state, state);
     }
 
     /// It has no automatic way back, since the provider would log the user in again at once.
-    pub(super) fn logged_out(&self) -> GeneratedResponse {
+    pub(super) fn logged_out(&self, note: &str) -> GeneratedResponse {
         let mut html = begin("You are logged out");
-        html.push_str("<p>Your session at the login provider may still be open.<p>");
+        html.extend(["<p>", note, "<p>"]);
         self.link_to_form(&mut html);
         page(html)
     }
@@ -100,6 +104,25 @@ impl Page<'_> {
     }
 }
 
+/// Has this page sent if the request is rejected for this reason.
+pub(super) fn keep_for_rejection(
+    reason: Reason,
+    html: String,
+    worker_state: &WorkerState,
+    state: &mut FilterState,
+) {
+    state.insert(worker_state, RejectionPage(reason, html));
+}
+
+/// The field that a 401 needs. For `Basic`, a browser would show a prompt for each request of a page.
+pub(super) fn add_challenge(fields: &mut Head, login: &str, offers_basic: bool) {
+    let challenge = match offers_basic {
+        true => format!("Basic realm=\"{login}\", charset=\"UTF-8\""),
+        false => format!("Cookie realm=\"{login}\""),
+    };
+    fields.add("www-authenticate", challenge);
+}
+
 /// A browser follows it with `GET`, also after a form.
 pub(super) fn redirect(location: &str) -> GeneratedResponse {
     let mut head = head(302);
@@ -107,7 +130,7 @@ pub(super) fn redirect(location: &str) -> GeneratedResponse {
     GeneratedResponse { head, body: Vec::new() }
 }
 
-fn page(html: String) -> GeneratedResponse {
+pub(super) fn page(html: String) -> GeneratedResponse {
     let mut head = head(200);
     head.add("content-type", "text/html; charset=utf-8");
     GeneratedResponse { head, body: html.into_bytes() }
@@ -125,9 +148,11 @@ pub(super) fn add_private_fields(fields: &mut Head) {
     fields.set("referrer-policy", "no-referrer");
 }
 
-fn begin(title: &str) -> String {
+/// The empty icon keeps browsers from asking for one, which would be rejected.
+pub(super) fn begin(title: &str) -> String {
     format!(
-        "<!doctype html><html lang=en><meta name=viewport content=\"width=device-width\">\
+        "<!doctype html><html lang=en><meta charset=utf-8>\
+         <meta name=viewport content=\"width=device-width\"><link rel=icon href=\"data:,\">\
          <title>{title}</title><style>{STYLE}</style><h1>{title}</h1>"
     )
 }
