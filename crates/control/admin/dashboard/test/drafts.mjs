@@ -114,6 +114,27 @@ async function editUsersWhileAnotherOperatorDoes({ page, balancer, go, see, pres
   assert.deepEqual([await enters("anna"), await enters("bob"), await enters("carl")], [true, false, true]);
   assert.deepEqual((await balancer.api("sites/shop.localhost")).keys.deny, ["192.0.2.0/24", "198.51.100.0/24"]);
 
+  // The users move to a login page, are managed there, and move back.
+  const guards = async () => Object.entries((await balancer.api("sites/shop.localhost")).keys).filter(([key]) => /login|basic_auth/.test(key));
+  await press("Edit shop.localhost");
+  await dialog.getByLabel("Ask on a login page").check();
+  await saveAnyway();
+  assert.deepEqual((await guards()).map(([key, { headers }]) => [key, headers]), [["login", { "x-user": "sub" }]]);
+  assert.equal(await balancer.visit("shop.localhost", "/", { accept: "text/html" }), 302);
+
+  await press("Edit shop.localhost");
+  await press("Change password of anna");
+  await dialog.getByLabel("The user's password").fill("new");
+  await press("Show the plan");
+  await see("Changes the password of anna at shop.localhost.");
+  await agree([], "Save", "edit-site", true);
+  assert.deepEqual([await enters("anna"), await enters("anna", "new"), await enters("carl")], [false, true, true]);
+
+  await press("Edit shop.localhost");
+  await dialog.getByLabel("Ask on a login page").uncheck();
+  await saveAnyway();
+  assert.deepEqual((await guards()).map(([key, { user_header }]) => [key, user_header]), [["basic_auth", "x-user"]]);
+
   // The last users go although the table has another key.
   await press("Edit shop.localhost");
   for (const name of ["anna", "carl"]) await press(`Remove the user ${name}`);

@@ -17,9 +17,10 @@ export interface Fields {
   allow: string;
   deny: string;
   users: string;
-  /** The names in `basic_auth.hashes`. */
+  /** The names in `hashes`. */
   names: string;
-  /** These two are checkboxes, and are empty unless they are checked. */
+  /** These three are checkboxes, and are empty unless they are checked. */
+  page: string;
   unverified: string;
   maintenance: string;
 }
@@ -43,7 +44,7 @@ const KIND_KEYS: Record<Kind, string[]> = {
 };
 const ACTION_KEYS = [...new Set(Object.values(KIND_KEYS).flat())];
 
-const isTable = (value: unknown): value is SiteKeys => typeof value === "object" && value !== null && !Array.isArray(value);
+export const isTable = (value: unknown): value is SiteKeys => typeof value === "object" && value !== null && !Array.isArray(value);
 const entries = (value: unknown): unknown[] => (value === undefined ? [] : [value].flat());
 export const words = (text: string) => text.split(/[\s,]+/).filter(Boolean);
 
@@ -74,16 +75,21 @@ export function fieldsOf(keys?: SiteKeys): Fields {
     redirect_from: list("redirect_from"),
     allow: list("allow"),
     deny: list("deny"),
-    users: mainValue(keys?.basic_auth, "users"),
+    users: mainValue(keys?.[guardOf(keys)], "users"),
+    page: guardOf(keys) === "login" ? CHECKED : "",
     names: Object.keys(hashesOf(keys)).join("\n"),
     unverified: isTable(keys?.tls) && keys.tls.verify === false ? CHECKED : "",
     maintenance: keys?.maintenance === true ? CHECKED : "",
   };
 }
 
-export function hashesOf(keys?: SiteKeys): SiteKeys {
-  return isTable(keys?.basic_auth) && isTable(keys.basic_auth.hashes) ? keys.basic_auth.hashes : {};
+/** The key with the users that the form manages. A login with `provider` has its users elsewhere. */
+export function guardOf(keys?: SiteKeys): "login" | "basic_auth" {
+  return isTable(keys?.login) && ("users" in keys.login || "hashes" in keys.login) ? "login" : "basic_auth";
 }
+
+const hashesIn = (table: unknown): SiteKeys => (isTable(table) && isTable(table.hashes) ? table.hashes : {});
+export const hashesOf = (keys?: SiteKeys): SiteKeys => hashesIn(keys?.[guardOf(keys)]);
 
 /** A name may have spaces, so each has a line. */
 export const namesIn = (text: string) => text.split("\n").filter(Boolean);
@@ -92,8 +98,9 @@ export const namesIn = (text: string) => text.split("\n").filter(Boolean);
 export function withUser(patch: SiteKeys, name: string, hash: string, keys?: SiteKeys): SiteKeys {
   // A patch that removes the table removes all who are in it. The table itself stays for the new user.
   const nobody = { users: null, hashes: Object.fromEntries(Object.keys(hashesOf(keys)).map((known) => [known, null])) };
-  const others: SiteKeys = isTable(patch.basic_auth) ? patch.basic_auth : "basic_auth" in patch ? nobody : {};
-  return { ...patch, basic_auth: { ...others, hashes: { ...hashesOf({ basic_auth: others }), [name]: hash } } };
+  const guard = guardOf(keys);
+  const others: SiteKeys = isTable(patch[guard]) ? patch[guard] : guard in patch ? nobody : {};
+  return { ...patch, [guard]: { ...others, hashes: { ...hashesIn(others), [name]: hash } } };
 }
 
 /** The keys of a site with what snippets and a deployment make of them. */
@@ -101,8 +108,8 @@ export function keysInEffect({ keys, effective }: SavedSite): SiteKeys {
   return { ...keys, ...Object.fromEntries(Object.entries(effective).map(([key, { value }]) => [key, value])) };
 }
 
-const KEYS: Record<string, string> = { root: "files", users: "basic_auth", names: "basic_auth", unverified: "tls" };
-export const keyOf = (field: string) => KEYS[field] ?? field;
+const KEYS: Record<string, string> = { root: "files", unverified: "tls" };
+export const keyOf = (field: string, keys?: SiteKeys) => (["users", "names", "page"].includes(field) ? guardOf(keys) : KEYS[field] ?? field);
 const addressOf = (target: unknown) => mainValue(target, "address");
 const hostOf = (address: string) => address.replace(/:\d+\/?$/, "");
 
@@ -160,18 +167,19 @@ export function patchOf(fields: Fields, keys?: SiteKeys): SiteKeys {
   if (used.includes("redirect") && isEdited("redirect")) patch.redirect = { to: fields.redirect.trim() };
 
   for (const key of LISTS.filter(isEdited)) patch[key] = words(fields[key]).length ? words(fields[key]) : null;
+  const guard = guardOf(keys);
   if (isEdited("users")) {
     const users = fields.users.trim();
     // Users that are written in the configuration itself must keep the site closed.
-    const hasHashes = isTable(keys?.basic_auth) && "hashes" in keys.basic_auth;
-    patch.basic_auth = users ? { users, ...(hasHashes && { hashes: null }) } : hasHashes ? { users: null } : null;
+    const hasHashes = isTable(keys?.[guard]) && "hashes" in keys[guard];
+    patch[guard] = users ? { users, ...(hasHashes && { hashes: null }) } : hasHashes ? { users: null } : null;
   }
   if (isEdited("names") && fields.names === "" && fields.users.trim() === "") {
     // Keys such as `user_header` are invalid without users.
-    patch.basic_auth = null;
+    patch[guard] = null;
   } else if (isEdited("names") && fields.users.trim() === "") {
     const removed = namesIn(before.names).filter((name) => !namesIn(fields.names).includes(name));
-    patch.basic_auth = { ...(isTable(patch.basic_auth) && patch.basic_auth), hashes: Object.fromEntries(removed.map((name) => [name, null])) };
+    patch[guard] = { ...(isTable(patch[guard]) && patch[guard]), hashes: Object.fromEntries(removed.map((name) => [name, null])) };
   }
   return patch;
 }
@@ -182,16 +190,16 @@ export function inAscii(fields: Fields): Fields {
 }
 
 /** The values of the fields that a patch sets. */
-export function editedFields(fields: Fields, patch: SiteKeys): Partial<Record<TextField, string>> {
-  const { kind: _, ...texts } = fields;
-  return Object.fromEntries(Object.entries(texts).filter(([field]) => patch[keyOf(field)]).map(([field, text]) => [field, text.trim()]));
+export function editedFields(fields: Fields, patch: SiteKeys, keys?: SiteKeys): Partial<Record<TextField, string>> {
+  const { kind: _, page: __, ...texts } = fields;
+  return Object.fromEntries(Object.entries(texts).filter(([field]) => patch[keyOf(field, keys)]).map(([field, text]) => [field, text.trim()]));
 }
 
 /** The keys of a site that have no field. */
 export function otherKeys(keys: SiteKeys, kind: Kind): string[] {
   const shown: string[] = [...LISTS, ...(kind === "other" ? [] : ACTION_KEYS)];
   if (kind === "targets" && typeof keys.health === "string") shown.push("health");
-  if (mainValue(keys.basic_auth, "users") || Object.keys(hashesOf(keys)).length > 0) shown.push("basic_auth");
+  if (mainValue(keys[guardOf(keys)], "users") || Object.keys(hashesOf(keys)).length > 0) shown.push(guardOf(keys));
   if (keys.maintenance === true) shown.push("maintenance");
   if (kind === "targets" && isTable(keys.tls) && Object.keys(keys.tls).join() === "verify") shown.push("tls");
   return Object.keys(keys).filter((key) => !shown.includes(key));

@@ -8,6 +8,7 @@ import type { FilePlan, Overview, SavedSite, Site } from "../../types";
 import { DiffersFromFiles } from "../configuration";
 import { isSameFile } from "../files";
 import { CHECKED, editedFields, type Fields, fieldsOf, HOST_FIELDS, inAscii, keysInEffect, type Kind, otherKeys, patchOf, type TextField, withUser } from "./fields";
+import { withChosenGuard } from "./guard";
 import { merge } from "./merge";
 import { checkRemovals, lostAccess, notesOf, successorOf } from "./origins";
 import { type ByField, explainRejection, type FieldName, isNamedAfter, type Rejection } from "./problems";
@@ -111,11 +112,12 @@ export function SiteForm({ name, sites, overview, onClose }: Props) {
 
       const sent = inAscii(current);
       let patch = isRemoval ? {} : patchOf(sent, keys);
-      edited = { address: header, ...editedFields(sent, patch) };
-      if (site && !isRemoval) checkRemovals(patch, current, site);
+      edited = { address: header, ...editedFields(sent, patch, keys) };
       // The form hides the users while it has a password file.
       const added = isRemoval || current.users !== "" ? [] : users.filter(isBegun);
       for (const user of added) patch = withUser(patch, user.name.trim(), await hashOf(user.password), keys);
+      if (!isRemoval) patch = withChosenGuard(patch, current, keys);
+      if (site && !isRemoval) checkRemovals(patch, current, site);
 
       const actionFor = (file: string): Action => {
         if (!site) return addSite(header, patch, file, acceptsTerms);
@@ -178,6 +180,10 @@ export function SiteForm({ name, sites, overview, onClose }: Props) {
           )}
           {isReady && <SiteFields kind={fields.kind} setKind={setKind} bind={bind} saved={saved} />}
           {isReady && fields.users === "" && <Users names={fields.names} setNames={bind("names").set} users={users} setUsers={changeUsers} />}
+          {isReady && !kept.includes("login") && (
+            <Check label="Ask on a login page" {...bind("page")}
+              help="Users log in once, instead of answering the browser's prompt. Choose it if the application has a login of its own." />
+          )}
           {saved && <Check label="Switch the site off" help="Visitors get 503 until you switch it on again." {...bind("maintenance")} />}
           {saved && <small>In {saved.file}.{kept.length > 0 && ` These keys stay as they are: ${kept.map(withOrigin).join(", ")}.`}</small>}
           {rejection && <Problem error={rejection.error} />}

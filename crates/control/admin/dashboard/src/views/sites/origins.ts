@@ -1,12 +1,12 @@
 // Says where the values in the form of a site come from.
 import { ApiError } from "../../api";
 import type { SavedSite, Site, SiteKeys } from "../../types";
-import { type Fields, fieldsOf, hashesOf, keyOf, keysInEffect, namesIn, targetSettings, type TextField, words } from "./fields";
+import { type Fields, fieldsOf, guardOf, hashesOf, keyOf, keysInEffect, namesIn, targetSettings, type TextField, words } from "./fields";
 
 /** The sentences under a field. `running` is the site as it serves clients. */
 export function notesOf(field: TextField, text: string, saved: SavedSite, running: Site | undefined): string[] {
-  const key = keyOf(field);
   const keys = keysInEffect(saved);
+  const key = keyOf(field, keys);
   const shown = fieldsOf(keys)[field];
   const notes: string[] = [];
 
@@ -33,7 +33,7 @@ export function checkRemovals(patch: SiteKeys, fields: Fields, saved: SavedSite)
   const removed = Object.keys(hashesOf(keysInEffect(saved))).filter((name) => !namesIn(fields.names).includes(name));
   const foreign = removed.find((name) => !Object.hasOwn(hashesOf(saved.keys), name));
   if (foreign !== undefined) {
-    throw new ApiError("bad-input", `The site has the user ${foreign} from ${saved.effective.basic_auth?.origin}. Remove it there, in the view Configuration.`);
+    throw new ApiError("bad-input", `The site has the user ${foreign} from ${saved.effective[guardOf(keysInEffect(saved))]?.origin}. Remove it there, in the view Configuration.`);
   }
 
   for (const [key, { origin }] of Object.entries(saved.effective)) {
