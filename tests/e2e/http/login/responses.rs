@@ -75,7 +75,9 @@ fn every_invalid_token_and_response_is_rejected() {
     world.provider.state().other_key = None;
     world.provider.edit(json!({ "claims": { "aud": ["lb", "project"], "azp": "lb" } }));
     world.logged_in();
-    assert_eq!(world.problems(), "");
+    // Depending on their pace, the many 502s above are rightly a problem of the site.
+    let problems = world.proxy.admin.status().problems;
+    assert!(problems.iter().all(|problem| problem.kind != "login-failing"), "{problems:?}");
 }
 
 #[test]
