@@ -480,7 +480,9 @@ mod tests {
             assert!(seen.insert(reason.as_str()), "{reason} twice");
             assert!(reason.as_str().bytes().all(|b| b.is_ascii_lowercase() || b == b'-'));
             assert!(reason.meaning().ends_with('.'));
-            assert!((400..600).contains(&reason.status()), "{reason}");
+            // A monitor must not take sleep for an outage.
+            let statuses = if *reason == Reason::Asleep { 200..201 } else { 400..600 };
+            assert!(statuses.contains(&reason.status()), "{reason}");
             assert!(reason.api_status().is_none_or(|status| (400..600).contains(&status)));
         }
     }

@@ -259,7 +259,7 @@ mod tests {
         let error = "healthy".parse::<TargetState>().unwrap_err();
         assert_eq!(
             error.to_string(),
-            "unknown value \"healthy\"; valid values: up, unknown, draining, disabled, unresolved, failing, down, ejected, open, half-open"
+            "unknown value \"healthy\"; valid values: up, unknown, draining, disabled, unresolved, failing, down, ejected, open, half-open, asleep"
         );
     }
 }

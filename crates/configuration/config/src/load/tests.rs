@@ -475,7 +475,8 @@ fn around(path: &str, line: &str) -> String {
             format!("{whole}{pool}[[{path}]]\n{needed}{line}")
         }
         "pool.NAME.sleep" => {
-            format!("{whole}{pool}[pool.app.sleep]\nstart = 'a'\nstop = 'b'\n{line}")
+            let programs = ["start", "stop"].map(|key| field(key, &format!("{key} = 'a'\n")));
+            format!("{whole}{pool}[pool.app.sleep]\n{}{line}", programs.concat())
         }
         "tracing" | "metrics" => {
             format!("{whole}{pool}[{path}]\n{}{line}", field("otlp", "otlp = \"http://a:1\"\n"))
