@@ -199,8 +199,9 @@ fn the_idle_timeout_closes_a_connection_and_a_byte_either_way_resets_it() {
         settle().await;
         assert_eq!((target.take(), client.take()), (b"a".to_vec(), b"b".to_vec()));
         assert!(read_to_end(&client).await.is_err());
-        // Or up to an eighth longer.
-        assert!((secs(1_600)..=secs(1_675)).contains(&world.now()), "{:?}", world.now());
+        // A connection that has carried data gets another day, and up to an eighth of the ten minutes.
+        let closed_at = world.now().saturating_sub(Duration::from_hours(24));
+        assert!((secs(1_600)..=secs(1_675)).contains(&closed_at), "{closed_at:?}");
     });
 }
 

@@ -19,7 +19,7 @@ use tokio::runtime::{Builder, LocalOptions};
 use super::pair::{MemoryStream, pair};
 
 /// Longer than anything in a test: what takes this long never happens.
-const NEVER: Duration = Duration::from_secs(24 * 3600);
+const NEVER: Duration = Duration::from_hours(48);
 
 /// Runs a test in virtual time: whenever all tasks wait, the clock jumps to the next deadline.
 pub fn run_virtual<T>(scenario: impl Future<Output = T>) -> T {
