@@ -5,6 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// With this many slots, few users share one.
 const SLOTS_PER_USER: usize = 16;
+/// No user has this name, since a colon ends a name.
+const USER_MARK: &str = ":";
 const MIN_SLOTS: usize = 1 << 10;
 const MAX_SLOTS: usize = 1 << 18;
 
@@ -38,6 +40,16 @@ impl CredentialCache {
         let [first, second] = self.tag(name, password);
         let slot = &self.slots[first as usize % self.slots.len()];
         slot[0].load(Relaxed) == first && slot[1].load(Relaxed) == second
+    }
+
+    /// Remembers that this user has verified credentials.
+    pub fn add_user(&self, name: &str) {
+        self.add(USER_MARK, name.as_bytes());
+    }
+
+    /// Whether a hit or a miss of [`Self::has`] tells something about this user's password.
+    pub fn has_user(&self, name: &str) -> bool {
+        self.has(USER_MARK, name.as_bytes())
     }
 
     fn tag(&self, name: &str, password: &[u8]) -> [u64; 2] {

@@ -33,6 +33,28 @@ fn right_passwords_are_never_rate_limited() {
 }
 
 #[test]
+fn a_client_without_a_budget_cannot_recognize_a_cached_password() {
+    let files = TempDir::new();
+    let users = files.write("users", &format!("anna:{HASH}\n"));
+    let config = Config::http()
+        .listener("http.trust_forwarded = ['127.0.0.0/8']")
+        .route("path = '/'", format!("respond.status = 200\nbasic_auth.users = {users:?}"));
+    let proxy = start(config);
+    let status = |client: &str, password: &str| {
+        let credentials = BASE64.encode(format!("anna:{password}").as_bytes());
+        let headers =
+            [format!("x-forwarded-for: {client}"), format!("authorization: Basic {credentials}")];
+        get(&proxy, "/", &[&headers[0], &headers[1]]).status
+    };
+    assert_eq!(status("192.0.2.1", "secret"), 200);
+
+    // The budget may grow between the two requests.
+    let is_limited = |password| status("192.0.2.2", password) == 429;
+    assert!((0..1_000).any(|_| is_limited("guess") && is_limited("secret")));
+    assert_eq!(status("192.0.2.1", "secret"), 200);
+}
+
+#[test]
 fn a_ban_spares_exceptions_and_other_clients_of_a_translator() {
     let config = Config::http()
         .listener("http.trust_forwarded = ['127.0.0.0/8']")

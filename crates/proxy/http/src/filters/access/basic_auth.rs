@@ -75,20 +75,23 @@ impl BasicAuth {
         if self.has_challenge || has_fair_queue(ctx) {
             state.insert(ctx.parse_ctx.worker_state, user::known(Consumer::of_identity(name)));
         }
+
+        // The limit comes before the cache. Otherwise a client without a budget could go on guessing,
+        // and only the right password would get another response.
+        let client = budget::key_of(passwords.attempts(), None, ctx.client_ip());
+        if let Err(wait) = passwords.attempts().left(client, uptime()) {
+            return Err(self.rate_limited(
+                wait,
+                ctx.is_grpc(),
+                state.response_fields(ctx.parse_ctx.buffers),
+            ));
+        }
         if passwords.is_cached(name, password) {
             return Ok(Flow::Continue);
         }
 
-        let client = budget::key_of(passwords.attempts(), None, ctx.client_ip());
-        let is_grpc = ctx.is_grpc();
-        if let Err(wait) = passwords.attempts().left(client, uptime()) {
-            return Err(self.rate_limited(
-                wait,
-                is_grpc,
-                state.response_fields(ctx.parse_ctx.buffers),
-            ));
-        }
         if !ctx.parse_ctx.is_dry_run {
+            let is_grpc = ctx.is_grpc();
             let check = passwords.check(client, name, password)?;
             state.insert(ctx.parse_ctx.worker_state, PendingCheck { check, is_grpc });
         }

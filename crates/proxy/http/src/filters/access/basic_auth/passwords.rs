@@ -29,6 +29,8 @@ struct VerifyJob {
     name: String,
     password: Vec<u8>,
     client: RateLimitKey,
+    /// The attempt has already been taken from the client's budget.
+    is_charged: bool,
 }
 
 impl PasswordVerifier {
@@ -61,27 +63,36 @@ impl PasswordVerifier {
         name: &str,
         password: &[u8],
     ) -> Result<PasswordCheck, Reason> {
+        // A miss in the cache already shows that a guess is wrong, so a charge after the check would
+        // come too late.
+        let is_charged = self.shared.cache.has_user(name);
+        if is_charged {
+            let _ = self.attempts.take(client, uptime());
+        }
+
         let (name, password) = (name.to_owned(), password.to_vec());
-        let job = VerifyJob { passwords: Arc::clone(self), name, password, client };
+        let job = VerifyJob { passwords: Arc::clone(self), name, password, client, is_charged };
         PasswordCheck::begin(client, Box::new(job))
     }
 }
 
 impl Verification for VerifyJob {
     fn known_result(&self) -> Option<Result<(), CheckError>> {
-        if self.passwords.is_cached(&self.name, &self.password) {
-            return Some(Ok(()));
+        if !self.is_charged
+            && let Err(wait) = self.passwords.attempts.left(self.client, uptime())
+        {
+            return Some(Err(CheckError::Exhausted(wait)));
         }
-        let wait = self.passwords.attempts.left(self.client, uptime()).err()?;
-        Some(Err(CheckError::Exhausted(wait)))
+        self.passwords.is_cached(&self.name, &self.password).then_some(Ok(()))
     }
 
     fn verify(&self) -> bool {
-        let Self { passwords, name, password, client } = self;
+        let Self { passwords, name, password, client, is_charged } = self;
         let is_right = passwords.config.users.verify(name, password);
         if is_right {
             passwords.shared.cache.add(name, password);
-        } else {
+            passwords.shared.cache.add_user(name);
+        } else if !is_charged {
             let _ = passwords.attempts.take(*client, uptime());
         }
         is_right
