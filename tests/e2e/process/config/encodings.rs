@@ -37,6 +37,7 @@ fleet.ca = "ca.pem" # [fleet]: ca
 fleet.certificate = "cert.pem" # [fleet]: certificate
 fleet.key = "key.pem" # [fleet]: key
 login.a = { openid = "https://127.0.0.1:1", client_id = "a", secret.file = "secret", ca = "ca.pem" } # [login.NAME]: ca
+login.b.users = "users" # [login.NAME]: users
 firewall.a = { pool = "app", protocol = "crowdsec", key.file = "secret" }
 script.a.file = "a.lua" # [script.NAME]: file
 list.a.file = "blocked.lst" # [list.NAME]: file
@@ -78,6 +79,11 @@ jwt.jwks = "jwks.json" # [listener.NAME.jwt]: jwks
 when.path = "/c"
 pool = "app"
 jwt = { jwks = "https://127.0.0.1:1/keys", ca = "ca.pem" } # [listener.NAME.jwt]: ca
+
+[[listener.web.route]]
+when.path = "/d"
+pool = "app"
+login.users = "users" # login = { … } in [[listener.NAME.route]]: users
 
 [listener.database]
 bind = "127.0.0.1:5432"
