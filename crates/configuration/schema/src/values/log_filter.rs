@@ -73,6 +73,7 @@ impl LogFilter {
         "evenkeel_peer_sync",
         "evenkeel_script",
         "evenkeel_server",
+        "evenkeel_sleep",
         "evenkeel_state",
         "evenkeel_telemetry",
         "evenkeel_tunnel_server",
