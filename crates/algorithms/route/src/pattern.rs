@@ -155,7 +155,7 @@ impl HostPattern {
         }
     }
 
-    /// Whether it is a regular expression. For a list, that is about its first entry.
+    /// Whether the pattern, or the first entry of a list, is a regular expression.
     pub fn is_regex(&self) -> bool {
         matches!(self.matcher, HostMatcher::Regex(_))
     }

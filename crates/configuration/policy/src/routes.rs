@@ -104,8 +104,8 @@ impl Route {
         (login.provider.name.as_str() == provider && is_for_host()).then_some(login)
     }
 
-    /// Whether it has this login, and has this host by its name or by a wildcard. Otherwise, a client may
-    /// have chosen the host freely.
+    /// Whether the route has this login, and lists this host or a wildcard for it. Otherwise, a client
+    /// may have chosen the host freely.
     pub fn names_login_host(&self, provider: &str, host: &str) -> bool {
         let mut patterns = self.when.host.iter().flat_map(evenkeel_route::HostPattern::entries);
         self.login_at(provider, host).is_some()

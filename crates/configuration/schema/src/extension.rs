@@ -71,7 +71,7 @@ pub struct DiscoveredTarget {
 /// A target from a discovery source, with labels.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LabeledTarget {
-    /// Its address, weight and priority.
+    /// The target's address, weight and priority.
     pub target: DiscoveredTarget,
     /// What routes and filters select it by.
     pub labels: Labels,

@@ -46,7 +46,7 @@ struct Message {
     virtual_addresses: BTreeSet<IpAddr>,
     /// The pools with `sleep` whose application the sender uses, or is about to use.
     awake: Vec<String>,
-    /// Those whose application it stops, or is about to stop.
+    /// The pools whose application the node stops, or is about to stop.
     stopping: Vec<String>,
 }
 

@@ -12,7 +12,7 @@ use evenkeel_schema::prelude::*;
 /// A route with a login.
 struct Use<'c> {
     listener: &'c Listener,
-    /// That of the listener.
+    /// The listener's position.
     position: &'c Position,
     route: &'c Route,
     login: &'c LoginProvider,

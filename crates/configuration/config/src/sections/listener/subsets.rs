@@ -7,7 +7,7 @@ use crate::Listener;
 use crate::sections::pool::pools::Pool;
 use evenkeel_schema::prelude::*;
 
-/// It is no problem, since targets can be added at run time.
+/// A subset without a target is only a hint, since targets can be added at run time.
 pub(crate) fn hint(
     cx: &ReadContext<'_>,
     pools: &[NamedSection<'_, Arc<Pool>>],

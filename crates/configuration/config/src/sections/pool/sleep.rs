@@ -46,7 +46,7 @@ pub struct SleepContainer {
 }
 
 impl Sleep {
-    /// Whether it names both programs.
+    /// Whether `start` and `stop` each name a program.
     pub(crate) fn has_programs(&self) -> bool {
         let is_named = |words: &Vec<String>| words.first().is_some_and(|first| !first.is_empty());
         is_named(&self.start) && is_named(&self.stop)

@@ -3,7 +3,7 @@
 use crate::model::description::{Comparison, Policy, Role};
 use crate::route_keys::Policies;
 
-/// It narrows the site's own action.
+/// A subset narrows the site's own action.
 pub(crate) struct SubsetPolicy;
 
 impl Policy for SubsetPolicy {

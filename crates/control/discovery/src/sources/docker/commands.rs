@@ -35,7 +35,7 @@ pub enum ContainerError {
     Refused {
         /// The status of its response.
         status: StatusCode,
-        /// Its explanation after a colon, or nothing.
+        /// The daemon's explanation after a colon, or nothing.
         message: String,
     },
 }

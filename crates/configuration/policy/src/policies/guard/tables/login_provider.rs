@@ -102,11 +102,11 @@ section! {
     let client = match client { Some(read) => read.map(Some), None => Some(None) };
     /// The table's name.
     pub name: LoginName => name?;
-    /// It is written in the `login` of a route, and has no table.
+    /// The login is written in a route, and has no table.
     pub is_inline: bool => false;
     /// `None` with a provider.
     pub users: Option<Arc<Users>> => match users { Some(read) => Some(read?), None => None };
-    /// They seal cookies and the parameter `state`. `None` for users without `secret`.
+    /// The keys for cookies and the parameter `state`. `None` for users without `secret`.
     pub keys: Option<SealingKeys> => match client.as_ref()? {
         Some((_, keys)) => Some(keys.clone()),
         None => secrets.and_then(|secrets| SealingKeys::for_users(&secrets)),
