@@ -96,7 +96,7 @@ pub use evenkeel_outcomes::{
     Progress, Redirect, RequestFacts, RequestLine, RequestSample, UserAgent, WorkerLoad,
 };
 pub use events::{Event, EventKind, Events};
-pub use flight_recorder::{FlightRecorder, RecorderEntry};
+pub use flight_recorder::{FlightRecorder, RecordLists, RecorderEntry};
 pub use notifications::Notifications;
 pub use orders::{DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice};
 pub use outcome_log::changed_parts::changed_parts;
@@ -145,7 +145,9 @@ pub use snapshot::view::{ListenerLive, ListenerView, Snapshot, SnapshotHolder};
 pub use stats::dsr_counters::DsrCounters;
 pub use stats::process_stats::ProcessStats;
 pub use stats::reached_limits::{Limit, ReachedLimit, ReachedLimits};
-pub use stats::request_record::{FailedAttempt, RequestRecord, RequestSampler, SLOW_THRESHOLD};
+pub use stats::request_record::{
+    FailedAttempt, RecordKind, RequestRecord, RequestSampler, SLOW_THRESHOLD,
+};
 pub use stats::route_stats::history_name;
 pub use stats::route_stats::{RouteStats, shown_label};
 pub use stats::script_stats::{ScriptCounters, ScriptStats, SharedScriptCounters};

@@ -8,8 +8,11 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(utoipa::ToSchema))]
 pub struct Slow {
-    /// The slowest of the last 10 to 15 minutes that have not failed, the slowest first.
+    /// The slowest of the last 10 to 15 minutes that are no failures or downloads, the slowest first.
     pub slowest: Vec<RecordedRequest>,
+    /// The same for requests whose response body took most of their time.
+    #[serde(default)]
+    pub downloads: Vec<RecordedRequest>,
     /// The last ones that a target or the balancer has failed, the newest first.
     pub failed: Vec<RecordedRequest>,
     /// What the clients of each route and pool got in the last five minutes, for the 100 with the
@@ -90,7 +93,7 @@ pub struct RecordedRequest {
     /// Method and path as the target gets them, without the query; null for TCP, or if they are no
     /// longer known.
     pub request: Option<String>,
-    /// Its pool.
+    /// Its pool; empty for a response of the route itself, such as a file.
     pub pool: String,
     /// The target that was tried last; null if none was.
     pub target: Option<String>,

@@ -7,8 +7,8 @@ use std::time::{Duration, SystemTime};
 
 use evenkeel_net::Stream;
 use evenkeel_state::{
-    AdmittedConnection, ClientInfo, FailedAttempt, Pool, RequestLine, RequestRecord, Target,
-    TlsInfo,
+    AdmittedConnection, ClientInfo, FailedAttempt, Pool, RecordKind, RequestLine, RequestRecord,
+    Target, TlsInfo,
 };
 use evenkeel_types::{HandoverRecord, PoolName, Reason, TargetId};
 
@@ -71,7 +71,8 @@ pub(crate) fn record(
     }
 
     let failed_attempts = std::mem::take(&mut stats.failed_attempts);
-    if !pool.live.sampler.should_record(total, reason.is_failure()) {
+    let kind = RecordKind::of(reason.is_failure(), None, total);
+    if !pool.live.sampler.should_record(total, kind) {
         return;
     }
     let record = RequestRecord {
@@ -93,7 +94,7 @@ pub(crate) fn record(
         responded: None,
         total,
     };
-    admitted.worker.recorder.submit(pool, record);
+    admitted.worker.recorder.submit(Some(pool), record);
 }
 
 /// Logs a client, if the access log is on. `served` is `None` for one that was not admitted.

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use evenkeel_admin_api::{RecordedRequest, Slow, slow_path};
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, HangPoint, Origin, WAIT_TIMEOUT, get, reserve_port, wait_until,
+    Client, Config, Evenkeel, HangPoint, Origin, TempDir, WAIT_TIMEOUT, get, reserve_port,
+    wait_until,
 };
 
 use crate::process::helpers::run_cli_on;
@@ -17,8 +18,11 @@ const DELAY_US: u64 = DELAY.as_micros() as u64;
 #[track_caller]
 fn recorded(proxy: &Evenkeel, request: Option<&str>) -> RecordedRequest {
     let find = || {
-        let Slow { slowest, failed, .. } = proxy.admin.read(&slow_path(Some("app")));
-        slowest.into_iter().chain(failed).find(|one| one.request.as_deref() == request)
+        let Slow { slowest, downloads, failed, .. } = proxy.admin.read(&slow_path(Some("app")));
+        [slowest, downloads, failed]
+            .into_iter()
+            .flatten()
+            .find(|one| one.request.as_deref() == request)
     };
     wait_until("the request to be recorded", WAIT_TIMEOUT, || find().is_some());
     let found = find().unwrap();
@@ -67,6 +71,26 @@ fn a_slow_request_shows_where_its_time_went() {
             .expect_failure(2)
             .contains("known pools: app")
     );
+}
+
+#[test]
+fn a_slow_download_of_a_file_is_recorded_without_a_pool() {
+    let folder = TempDir::new();
+    folder.write("large.txt", &"x".repeat(200_000));
+    let keys = folder.expand("files.root = '{dir}'\nbandwidth.download = '200KiB'");
+    let proxy = start(Config::http().route("path = '/**'", keys));
+    assert_eq!(Client::connect(proxy.web()).get("/large.txt").body.len(), 200_000);
+
+    let downloads = |pool| proxy.admin.read::<Slow>(&slow_path(pool)).downloads;
+    wait_until("the download to be recorded", WAIT_TIMEOUT, || !downloads(None).is_empty());
+    let file = downloads(None).remove(0);
+    assert_eq!((file.request.as_deref(), &*file.pool), (Some("GET /large.txt"), ""));
+    assert!(file.phases.bandwidth_us > 0 && file.phases.queue_us == 0, "{file:?}");
+    assert_eq!(downloads(Some("app")), []);
+
+    let output = run_cli_on(&proxy, &["status", "slow"]).expect_success();
+    let (_, listed) = output.split_once("Longest downloads:").unwrap();
+    assert!(listed.contains("GET /large.txt: 200"), "{output}");
 }
 
 #[test]

@@ -231,10 +231,12 @@ fn requests(recorded: &Slow) -> List {
         ];
         let details = slow_requests::lines(one).iter().map(|line| line.trim().to_owned()).collect();
         let row = Row::new(format!("{} {} {}", one.time, one.client, one.total_us), cells, details);
-        row.severity(has_failed, false).about(RowSubject::Pool(one.pool.clone()))
+        let row = row.severity(has_failed, false);
+        if one.pool.is_empty() { row } else { row.about(RowSubject::Pool(one.pool.clone())) }
     };
     let failed = recorded.failed.iter().map(|one| row(one, true));
-    let rows = failed.chain(recorded.slowest.iter().map(|one| row(one, false)));
+    let slow = recorded.slowest.iter().chain(&recorded.downloads);
+    let rows = failed.chain(slow.map(|one| row(one, false)));
     List::new(&["POOL", "REQUEST", "TOTAL", "MOSTLY", "REASON"], rows)
 }
 

@@ -304,6 +304,7 @@ export interface Revision {
 
 export interface Slow {
   slowest: RecordedRequest[];
+  downloads: RecordedRequest[];
   failed: RecordedRequest[];
   paths: { site: string; request: string; requests: number; median_us: number }[];
   clients: { client: string; requests: number; percent: number }[];

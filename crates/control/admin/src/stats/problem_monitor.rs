@@ -67,7 +67,7 @@ impl ProblemMonitor {
             if let Some(pool) = symptom.pool().and_then(|name| snapshot.pools.get(name)) {
                 settings::add_target(symptom, pool);
                 settings::add_details(symptom, pool);
-                let (_, failed) = registry.recorder().of_pool(pool.name());
+                let failed = registry.recorder().of_pool(pool.name()).failed;
                 settings::add_last_error(symptom, pool, &failed);
             }
             advice::adapt(symptom, snapshot);

@@ -9,7 +9,7 @@ use evenkeel_types::{ClientAddr, ListenerName, Reason, TargetId};
 
 /// Faster requests never count as slow, so the proxies can skip the sampler for most requests.
 pub const SLOW_THRESHOLD: Duration = Duration::from_millis(1);
-/// How many slow requests of a pool are shown, and how many failed ones.
+/// How many requests of each kind are shown for a pool.
 pub(crate) const MAX_RECORDS: usize = 10;
 
 /// One request (HTTP), or the wait for a connection to a target (TCP). All times count from its
@@ -52,6 +52,18 @@ pub struct RequestRecord {
     pub total: Duration,
 }
 
+/// The list that a request belongs in. Each has its own quota, so that long downloads cannot
+/// displace a slow page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecordKind {
+    /// Most of its time passed before the response head.
+    Slow,
+    /// Most of its time went to the response body.
+    Download,
+    /// A target or the balancer has failed it.
+    Failed,
+}
+
 /// An attempt that produced no response for the client.
 #[derive(Debug, Clone, Copy)]
 pub struct FailedAttempt {
@@ -63,11 +75,27 @@ pub struct FailedAttempt {
     pub after: Duration,
 }
 
+impl RecordKind {
+    /// The kind of a request that has ended after `total`, and whose response began at `responded`.
+    #[inline]
+    pub fn of(is_failure: bool, responded: Option<Duration>, total: Duration) -> Self {
+        match responded {
+            _ if is_failure => Self::Failed,
+            Some(head) if total.saturating_sub(head) > head => Self::Download,
+            _ => Self::Slow,
+        }
+    }
+}
+
 impl RequestRecord {
     /// Whether a request that ends like this has been failed by a target or by the balancer.
     #[inline]
     pub fn is_failure(reason: Reason, status: u16) -> bool {
         reason.is_failure() || status >= 500
+    }
+
+    pub(crate) fn kind(&self) -> RecordKind {
+        RecordKind::of(Self::is_failure(self.reason, self.status), self.responded, self.total)
     }
 
     /// The time spent in the queue, on earlier attempts, connecting, waiting for the response, and
@@ -82,10 +110,17 @@ impl RequestRecord {
         };
         let total = self.total.saturating_sub(self.response_scripts);
         let filtered = (self.authentication + self.request_scripts).min(total);
+        // A response from a file or from the cache needs no target, and so no connection.
+        let has_left_queue = self.target.is_some() || self.responded.is_some();
+        let connected = match self.target {
+            None => Some(Duration::ZERO),
+            Some(_) if self.reason.is_dial_failure() => None,
+            Some(_) => self.connected,
+        };
         let ends = [
-            self.target.map(|_| filtered + self.queued),
+            has_left_queue.then_some(filtered + self.queued),
             Some(earlier.last().map_or(Duration::ZERO, |failed| failed.after)),
-            self.connected.filter(|_| !self.reason.is_dial_failure()),
+            connected,
             self.responded,
             None,
         ];
@@ -102,31 +137,60 @@ impl RequestRecord {
 /// one pool cannot crowd out the others.
 #[derive(Debug)]
 pub struct RequestSampler {
-    slower_than_us: AtomicU64,
-    slow_left: AtomicU32,
+    slow: Threshold,
+    downloads: Threshold,
     failed_left: AtomicU32,
+}
+
+/// How long a request of one kind must take for a record.
+#[derive(Debug)]
+struct Threshold {
+    slower_than_us: AtomicU64,
+    /// How many more requests may pass before the threshold rises.
+    left: AtomicU32,
+}
+
+/// How long a request may take without being recorded.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Thresholds {
+    pub(crate) slow: Duration,
+    pub(crate) download: Duration,
 }
 
 impl Default for RequestSampler {
     fn default() -> Self {
         let left = || AtomicU32::new(MAX_RECORDS as u32);
-        Self { slower_than_us: AtomicU64::new(0), slow_left: left(), failed_left: left() }
+        let threshold = || Threshold { slower_than_us: AtomicU64::new(0), left: left() };
+        Self { slow: threshold(), downloads: threshold(), failed_left: left() }
     }
 }
 
 impl RequestSampler {
     /// Whether to record a request that took so long.
     #[inline]
-    pub fn should_record(&self, total: Duration, is_failure: bool) -> bool {
-        let take = |left: &AtomicU32| {
-            left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
-        };
-        if is_failure {
-            return take(&self.failed_left);
+    pub fn should_record(&self, total: Duration, kind: RecordKind) -> bool {
+        match kind {
+            RecordKind::Slow => self.slow.admits(total),
+            RecordKind::Download => self.downloads.admits(total),
+            RecordKind::Failed => take_one(&self.failed_left),
         }
+    }
+
+    /// Resets the quotas, to record failures and requests that exceed the thresholds. With `None`,
+    /// nothing is recorded.
+    pub(crate) fn reset(&self, thresholds: Option<Thresholds>) {
+        self.slow.reset(thresholds.map(|times| times.slow));
+        self.downloads.reset(thresholds.map(|times| times.download));
+        self.failed_left.store(thresholds.map_or(0, |_| MAX_RECORDS as u32), Relaxed);
+    }
+}
+
+impl Threshold {
+    #[inline]
+    fn admits(&self, total: Duration) -> bool {
         let total_us = total.as_micros() as u64;
         let is_slow = total >= SLOW_THRESHOLD && total_us > self.slower_than_us.load(Relaxed);
-        if is_slow && !take(&self.slow_left) {
+        if is_slow && !take_one(&self.left) {
             // In an overload, each request is slower than the one before: from now on, it must be
             // so by an eighth.
             self.slower_than_us.fetch_max(total_us.saturating_add(total_us / 8), Relaxed);
@@ -134,14 +198,16 @@ impl RequestSampler {
         is_slow
     }
 
-    /// Resets the quotas, to record failures and requests slower than `slower_than`. With `None`,
-    /// nothing is recorded.
-    pub(crate) fn reset(&self, slower_than: Option<Duration>) {
+    fn reset(&self, slower_than: Option<Duration>) {
         self.slower_than_us
             .store(slower_than.map_or(u64::MAX, |time| time.as_micros() as u64), Relaxed);
-        self.slow_left.store(MAX_RECORDS as u32, Relaxed);
-        self.failed_left.store(slower_than.map_or(0, |_| MAX_RECORDS as u32), Relaxed);
+        self.left.store(MAX_RECORDS as u32, Relaxed);
     }
+}
+
+#[inline]
+fn take_one(left: &AtomicU32) -> bool {
+    left.try_update(Relaxed, Relaxed, |left| left.checked_sub(1)).is_ok()
 }
 
 #[cfg(test)]
@@ -210,18 +276,38 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn a_flood_gives_few_records_and_hides_no_outlier() {
+    fn a_response_without_a_target_has_no_queue_and_no_connection() {
+        let file = RequestRecord {
+            target: None,
+            responded: Some(MS * 30),
+            ..record(100, Reason::Finished)
+        };
+        assert_eq!(file.phases().map(|time| time.as_millis()), [0, 0, 0, 30, 70]);
+    }
+
+    #[test]
+    fn long_downloads_do_not_raise_the_threshold_of_slow_requests() {
         let sampler = RequestSampler::default();
-        assert_eq!((0..10_000).filter(|_| sampler.should_record(MS, true)).count(), MAX_RECORDS);
-        assert!((0..10_000).filter(|ms| sampler.should_record(MS * *ms, false)).count() < 80);
-        assert!(sampler.should_record(MS * 12_000, false));
-        sampler.reset(Some(MS * 5));
+        (0..100).for_each(|_| _ = sampler.should_record(MS * 4_000, RecordKind::Download));
+
+        assert!(!sampler.should_record(MS * 4_000, RecordKind::Download));
+        assert!(sampler.should_record(MS * 3_000, RecordKind::Slow));
+    }
+
+    #[test]
+    fn a_flood_gives_few_records_and_hides_no_outlier() {
+        use RecordKind::{Failed, Slow};
+        let sampler = RequestSampler::default();
+        assert_eq!((0..10_000).filter(|_| sampler.should_record(MS, Failed)).count(), MAX_RECORDS);
+        assert!((0..10_000).filter(|ms| sampler.should_record(MS * *ms, Slow)).count() < 80);
+        assert!(sampler.should_record(MS * 12_000, Slow));
+        sampler.reset(Some(Thresholds { slow: MS * 5, download: MS }));
         assert!(
-            sampler.should_record(MS, true)
-                && sampler.should_record(MS * 6, false)
-                && !sampler.should_record(MS * 5, false)
+            sampler.should_record(MS, Failed)
+                && sampler.should_record(MS * 6, Slow)
+                && !sampler.should_record(MS * 5, Slow)
         );
         sampler.reset(None);
-        assert!(!sampler.should_record(MS, true) && !sampler.should_record(MS * 12_000, false));
+        assert!(!sampler.should_record(MS, Failed) && !sampler.should_record(MS * 12_000, Slow));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use evenkeel_state::{RequestLine, RequestRecord, SLOW_THRESHOLD};
+use evenkeel_state::{RecordKind, RequestLine, RequestRecord, SLOW_THRESHOLD};
 use evenkeel_types::Reason;
 
 use super::Exchange;
@@ -17,8 +17,7 @@ impl Exchange<'_> {
             _ if self.stats.status == 101 => {
                 return self.sample(Reason::Finished, self.stats.first_byte);
             }
-            Reason::Finished => self.ended - self.started,
-            Reason::RouteResponse => return,
+            Reason::Finished | Reason::RouteResponse => self.ended - self.started,
             _ => self.started.elapsed(),
         };
         if total >= SLOW_THRESHOLD || RequestRecord::is_failure(reason, self.stats.status) {
@@ -30,16 +29,31 @@ impl Exchange<'_> {
     fn sample(&mut self, reason: Reason, total: Duration) {
         let stats = &mut self.stats;
         let admitted = self.admitted;
+        let is_local = reason == Reason::RouteResponse;
+        let is_failure = RequestRecord::is_failure(reason, stats.status);
 
         // A script may have chosen another pool than the route's.
         let used = stats.open.as_ref().and_then(|open| open.pool());
         let pool = match (&used, self.request.last_source(self.view)) {
-            (Some(pool), _) => pool.shared(),
-            (None, Source::Pool(pool)) => pool,
-            (None, _) => return,
+            (Some(pool), _) if !is_local => Some(pool.shared()),
+            (None, Source::Pool(pool)) if !is_local => Some(pool),
+            // A 5xx that a route is configured to send is no failure.
+            _ if is_local && !is_failure => None,
+            _ => return,
         };
-        if !pool.live.sampler.should_record(total, RequestRecord::is_failure(reason, stats.status))
-        {
+
+        let responded = if !stats.first_byte.is_zero() {
+            Some(stats.first_byte)
+        } else if is_local {
+            // A short response is sent as a whole, and only the waits for its client are measured.
+            Some(total.saturating_sub(stats.client_download.max(stats.throttled)))
+        } else {
+            None
+        };
+
+        let recorder = &admitted.worker.recorder;
+        let sampler = pool.map_or(&recorder.local_sampler, |pool| &pool.live.sampler);
+        if !sampler.should_record(total, RecordKind::of(is_failure, responded, total)) {
             return;
         }
         let record = RequestRecord {
@@ -58,9 +72,9 @@ impl Exchange<'_> {
             throttled: stats.throttled,
             queued: stats.queued,
             connected: Some(stats.connected).filter(|time| stats.reused || !time.is_zero()),
-            responded: Some(stats.first_byte).filter(|time| !time.is_zero()),
+            responded,
             total,
         };
-        admitted.worker.recorder.submit(pool, record);
+        recorder.submit(pool, record);
     }
 }

@@ -35,6 +35,7 @@ export function SlowRequests({ pool }: { pool?: string }) {
       <Ranking title="The busiest clients" rows={clients} />
       <List title="The slowest recent requests" requests={data?.slowest} />
       <List title="The latest failed requests" requests={data?.failed} />
+      <List title="The longest downloads" requests={data?.downloads} />
     </div>
   );
 }
@@ -73,7 +74,7 @@ function Request({ one }: { one: RecordedRequest }) {
     <li>
       <b>{latency(one.total_us)}</b>
       <div>
-        <span>{pathText(one.request ?? "A client")} → {one.target ?? "no target"} in {one.pool}{one.status && `: ${one.status}`}</span>
+        <span>{pathText(one.request ?? "A client")}{one.pool && ` → ${one.target ?? "no target"} in ${one.pool}`}{one.status && `: ${one.status}`}</span>
         <div class="phases" aria-hidden="true">
           {phases.map(([key]) => <i key={key} class={key} style={{ flexGrow: one.phases[key] }} />)}
         </div>
@@ -81,7 +82,7 @@ function Request({ one }: { one: RecordedRequest }) {
         {one.failed_tries.map(({ target, reason, after_us }) => (
           <small>Tried {target ?? "a target"}, until {latency(after_us)}: <Reason name={reason} /></small>
         ))}
-        {one.reason !== "finished" && one.reason !== one.failed_tries.at(-1)?.reason && <Reason name={one.reason} />}
+        {!["finished", "route-response"].includes(one.reason) && one.reason !== one.failed_tries.at(-1)?.reason && <Reason name={one.reason} />}
         {one.detail && <small>{one.detail}</small>}
         <small>{moment(one.time)} from {one.client} on {one.listener}</small>
       </div>

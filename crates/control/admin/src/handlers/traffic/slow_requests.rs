@@ -6,8 +6,8 @@ use std::time::Duration;
 use axum::Json;
 use axum::extract::State;
 use evenkeel_admin_api::{FailedTry, Phases, RecordedRequest, Slow};
-use evenkeel_state::{RecorderEntry, uptime};
-use evenkeel_types::{PoolName, Reason};
+use evenkeel_state::{RecordLists, RecorderEntry, RequestRecord, uptime};
+use evenkeel_types::Reason;
 use serde::Deserialize;
 
 use crate::app::{ApiResult, SharedState};
@@ -27,8 +27,8 @@ pub(crate) struct SlowQuery {
     pool: Option<String>,
 }
 
-/// The slowest and the most recently failed requests of each pool, with their phases, attempts and
-/// reasons.
+/// The slowest requests, the longest downloads and the latest failures, with their phases and
+/// attempts.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/slow", tag = "traffic", params(SlowQuery), responses(
     (status = 200, body = Slow),
     (status = 404, description = "There is no such pool.", body = evenkeel_admin_api::ErrorBody),
@@ -40,26 +40,38 @@ pub(crate) async fn slow(
     let pools = app.pools(query.pool.as_deref())?;
     let recorder = app.registry.recorder();
     recorder.collect(&app.registry.snapshot(), uptime());
-    let mut slowest = Vec::new();
-    let mut failed = Vec::new();
-    for pool in &pools {
-        let records = recorder.of_pool(pool.name());
-        slowest.extend(records.0.into_iter().map(|record| (pool.name(), record)));
-        failed.extend(records.1.into_iter().map(|record| (pool.name(), record)));
+    let mut kept: Vec<_> =
+        pools.iter().map(|pool| (pool.name().as_str(), recorder.of_pool(pool.name()))).collect();
+    if query.pool.is_none() {
+        kept.push(("", recorder.local()));
     }
-    slowest.sort_by_key(|(_, record)| Reverse(record.request.total));
-    failed.sort_by_key(|(_, record)| Reverse(record.request.ended));
-    let [slowest, failed] = [slowest, failed].map(|all| {
-        all.iter().take(MAX_SHOWN).map(|(pool, record)| request(pool, record)).collect()
-    });
+
+    let slowest = highest(&kept, |lists| &lists.slowest, |request| request.total);
+    let downloads = highest(&kept, |lists| &lists.downloads, |request| request.total);
+    let failed = highest(&kept, |lists| &lists.failed, |request| request.ended);
 
     let pool = query.pool.as_deref();
     let outcomes = app.route_outcomes(pool);
     let (paths, clients) = app.slowest_paths_and_busiest_clients(pool);
-    Ok(Json(Slow { slowest, failed, outcomes, paths, clients }))
+    Ok(Json(Slow { slowest, downloads, failed, outcomes, paths, clients }))
 }
 
-fn request(pool: &PoolName, record: &RecorderEntry) -> RecordedRequest {
+/// Merges one list of each pool, and returns the requests with the highest `rank`.
+fn highest<R: Ord>(
+    kept: &[(&str, RecordLists)],
+    list: fn(&RecordLists) -> &Vec<RecorderEntry>,
+    rank: fn(&RequestRecord) -> R,
+) -> Vec<RecordedRequest> {
+    let mut all = Vec::new();
+    for (pool, lists) in kept {
+        all.extend(list(lists).iter().map(|record| (*pool, record)));
+    }
+
+    all.sort_by_key(|(_, record)| Reverse(rank(&record.request)));
+    all.into_iter().take(MAX_SHOWN).map(|(pool, record)| request(pool, record)).collect()
+}
+
+fn request(pool: &str, record: &RecorderEntry) -> RecordedRequest {
     let flight = &record.request;
     let micros = |time: Duration| time.as_micros() as u64;
     let address = |target| record.address(target).map(ToString::to_string);
@@ -84,7 +96,7 @@ fn request(pool: &PoolName, record: &RecorderEntry) -> RecordedRequest {
         listener: flight.listener.to_string(),
         client: flight.client.to_string(),
         request: flight.line.text(),
-        pool: pool.to_string(),
+        pool: pool.to_owned(),
         target: flight.target.and_then(address),
         status: Some(flight.status).filter(|status| *status > 0),
         reason: if is_server_error { Reason::TargetFailed } else { flight.reason }.to_string(),
