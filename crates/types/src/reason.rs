@@ -321,6 +321,7 @@ reasons! {
     Enabled "enabled" [500] "An operator enabled the target.";
     Disabled "disabled" [500] "An operator disabled the target.";
     Drained "drained" [500] "An operator, or the server itself, is draining the target: it gets no new work.";
+    BanLifted "ban-lifted" [500] "An operator lifted a ban.";
     WeightChanged "weight-changed" [500] "The target's weight changed.";
     Resolved "resolved" [500] "The target's name has an address again, or a name server confirms its addresses again.";
     CertificateRenewed "certificate-renewed" [500] "A certificate file has a new certificate, which is now in use.";

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use evenkeel_admin_api::Ban;
+use evenkeel_admin_api::{Ban, Event, EventKind};
 use evenkeel_testkit::{Client, Config, Evenkeel, Origin, WAIT_TIMEOUT, wait_until};
 
 use super::helpers::{client_address, upgrade};
@@ -179,6 +179,28 @@ fn bans_reach_all_machines_and_survive_a_partition() {
     assert_eq!(get(&nodes[0], 2, "/secret"), Some(403));
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(get(&nodes[0], 2, "/"), Some(200));
+}
+
+#[test]
+fn every_machine_has_an_event_for_a_ban_and_for_its_lifting() {
+    let machines = Machines::new();
+    let nodes = machines.start(&site(""));
+    let client = client_address(1).to_string();
+    let wait_for_reasons = |expected: &[&str]| {
+        for node in &nodes {
+            wait_until("the events of the ban", WAIT_TIMEOUT, || {
+                let mut events: Vec<Event> = node.admin.read("/api/v1/events?follow=0");
+                events.retain(|event| event.kind == EventKind::Ban);
+                assert!(events.iter().all(|event| event.network.as_ref() == Some(&client)));
+                events.iter().map(|event| &event.reason).eq(expected)
+            });
+        }
+    };
+
+    run_cli_on(&nodes[0], &["ban", "add", &client]).expect_success();
+    wait_for_reasons(&["client-banned"]);
+    run_cli_on(&nodes[1], &["ban", "remove", &client]).expect_success();
+    wait_for_reasons(&["client-banned", "ban-lifted"]);
 }
 
 #[test]

@@ -49,6 +49,11 @@ impl BanRecord {
         self.ban.cause.is_none()
     }
 
+    /// The ban, which may have been lifted.
+    pub fn ban(&self) -> &Ban {
+        &self.ban
+    }
+
     /// The record as it was `elapsed` ago, had it existed then.
     #[must_use]
     pub fn before(mut self, elapsed: Duration) -> Self {

@@ -2,9 +2,10 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use evenkeel_types::{AgentId, PoolName, Reason, RouterName, TargetAddr, TargetName};
+use evenkeel_telemetry::humanize::age;
+use evenkeel_types::{AgentId, ListenerName, PoolName, Reason, RouterName, TargetAddr, TargetName};
 use parking_lot::Mutex;
 use tokio::sync::broadcast;
 
@@ -112,6 +113,15 @@ pub enum EventKind {
         /// What keeps it from taking part.
         error: Option<String>,
     },
+    /// An operator has added, changed or lifted a ban, on any node.
+    Ban {
+        /// The banned address or network.
+        network: String,
+        /// The only listener that it applies to.
+        listener: Option<ListenerName>,
+        /// How long it lasts; zero if it was lifted.
+        remaining: Duration,
+    },
     /// A contributed route, pool or certificate was rejected.
     Contribution {
         /// One line per problem, each naming the object and its source.
@@ -132,6 +142,18 @@ pub struct Events {
     recent: Mutex<RecentEvents>,
     /// Made for the first reader, because it reserves room for all recent events.
     live: OnceLock<broadcast::Sender<Event>>,
+}
+
+/// The sentence for an [`EventKind::Ban`].
+pub fn describe_ban(network: &str, listener: Option<&ListenerName>, remaining: Duration) -> String {
+    let scope = listener.map_or(String::new(), |name| format!(" on listener {name}"));
+    if remaining.is_zero() {
+        return format!("{network} is no longer banned{scope}");
+    }
+
+    // The event follows the change by some milliseconds, which must not turn 1h into 59m 59s.
+    let seconds = remaining.as_secs_f64().ceil() as u64;
+    format!("{network} is banned{scope} for {}", age(seconds))
 }
 
 #[derive(Debug, Default)]

@@ -95,7 +95,7 @@ pub use evenkeel_flow::Consumer;
 pub use evenkeel_outcomes::{
     Progress, Redirect, RequestFacts, RequestLine, RequestSample, UserAgent, WorkerLoad,
 };
-pub use events::{Event, EventKind, Events};
+pub use events::{Event, EventKind, Events, describe_ban};
 pub use flight_recorder::{FlightRecorder, RecordLists, RecorderEntry};
 pub use notifications::Notifications;
 pub use orders::{DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice};

@@ -30,6 +30,8 @@ keyword_enum! {
         Contribution "contribution",
         /// A deployment.
         Deployment "deployment",
+        /// A ban that an operator has added or lifted.
+        Ban "ban",
     }
 }
 
@@ -81,12 +83,15 @@ pub struct Event {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub role: Option<String>,
+    /// The banned address or network.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "openapi", schema(nullable = false))]
+    pub network: Option<String>,
     /// Whether a configuration was applied or rejected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[cfg_attr(feature = "openapi", schema(nullable = false))]
     pub adopted: Option<bool>,
-    /// What changed, or what is wrong with the configuration, the target or the discovery source,
-    /// one line each.
+    /// What changed, or what is wrong, one line each.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub lines: Vec<String>,
 }

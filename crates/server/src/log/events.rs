@@ -4,7 +4,7 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
-use evenkeel_state::{Event, EventKind, Registry, Snapshot};
+use evenkeel_state::{Event, EventKind, Registry, Snapshot, describe_ban};
 use evenkeel_types::{Reason, TargetName};
 use tokio::sync::broadcast::error::RecvError;
 use tracing::{error, info, warn};
@@ -147,6 +147,9 @@ fn log_event(event: &Event) {
                 error.as_ref().map_or_else(|| format!("({reason})"), |error| format!("({error})"));
             let message = format!("vrrp {name}: {from} → {to} {why}");
             log_if!(error.is_some(), error else warn, router = %name, from, to, %reason, "{message}");
+        }
+        EventKind::Ban { network, listener, remaining } => {
+            info!(client = %network, %reason, "{}", describe_ban(network, listener.as_ref(), *remaining));
         }
         EventKind::Config { lines, applied: true } => {
             let changes =

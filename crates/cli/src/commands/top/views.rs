@@ -260,10 +260,16 @@ fn reasons(overview: &Overview) -> List {
 fn events(client: &mut ApiClient) -> Result<List, ApiError> {
     let events: Vec<Event> = client.read(&format!("{PREFIX}/events?follow=0"))?;
     let rows = events.into_iter().rev().map(|event| {
-        let about =
-            [event.pool, event.target_name.or(event.target), event.file, event.router, event.node]
-                .into_iter()
-                .flatten();
+        let about = [
+            event.pool,
+            event.target_name.or(event.target),
+            event.file,
+            event.router,
+            event.node,
+            event.network,
+        ]
+        .into_iter()
+        .flatten();
         let about: Vec<_> = [event.kind.to_string()].into_iter().chain(about).collect();
         let now = event.to.map(|state| state.to_string()).or(event.role);
         let cells = [

@@ -151,6 +151,8 @@ export function describeEvent(event: Change): string {
       return `Keys for tokens from ${event.file}`;
     case "contribution":
       return "Contributed objects were rejected";
+    case "ban":
+      return `Ban of ${event.network}${event.reason === "ban-lifted" ? " lifted" : ""}`;
     case "collector":
       return "Collector of traces or metrics";
     case "config":
@@ -168,6 +170,7 @@ export function eventTone(event: Change): Tone {
   if (event.kind === "target") return event.to ? tone(event.to) : "idle";
   if (event.kind === "config") return event.adopted ? "good" : "bad";
   if (event.kind === "deployment") return DEPLOYMENT_TONES[event.reason] ?? "bad";
+  if (event.kind === "ban") return event.reason === "ban-lifted" ? "idle" : "warn";
   if (event.kind === "node" || event.kind === "move") return "idle";
   return event.lines?.length ? "bad" : "good";
 }

@@ -240,6 +240,7 @@ export interface Change {
   node?: string;
   router?: string;
   role?: string;
+  network?: string;
   adopted?: boolean;
   lines?: string[];
 }

@@ -9,7 +9,7 @@ use evenkeel_config::url_without_credentials;
 use evenkeel_config::{Discovery, Route};
 use evenkeel_state::{
     ConnectionView, Event, EventKind, ListenerCounters, ListenerView, Pool, ReasonCounters,
-    SleepPhase, Snapshot, Target, TargetOrigin, TargetStatus, TargetTotals,
+    SleepPhase, Snapshot, Target, TargetOrigin, TargetStatus, TargetTotals, describe_ban,
 };
 use evenkeel_types::{Reason, TargetId};
 
@@ -389,6 +389,7 @@ pub(crate) fn event(event: &Event) -> api::Event {
         node: None,
         router: None,
         role: None,
+        network: None,
         adopted: None,
         lines: Vec::new(),
     };
@@ -445,6 +446,11 @@ pub(crate) fn event(event: &Event) -> api::Event {
             view.kind = api::EventKind::Router;
             (view.router, view.role) = (Some(name.to_string()), Some(to.as_str().to_owned()));
             view.lines = error.iter().cloned().collect();
+        }
+        EventKind::Ban { network, listener, remaining } => {
+            view.kind = api::EventKind::Ban;
+            view.network = Some(network.clone());
+            view.lines.push(describe_ban(network, listener.as_ref(), *remaining));
         }
         EventKind::Config { lines, applied } => {
             view.adopted = Some(*applied);

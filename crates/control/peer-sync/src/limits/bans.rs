@@ -4,10 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_bans::{BanRecord, Bans, ChangeCursor, Offender, display_network};
+use evenkeel_bans::{Ban, BanRecord, Bans, ChangeCursor, Offender, display_network};
 use evenkeel_net::task::spawn_in;
 use evenkeel_peer_channel::PeerStream;
-use evenkeel_state::{Registry, uptime};
+use evenkeel_state::{EventKind, Registry, unix_time, uptime};
+use evenkeel_types::Reason;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -20,6 +21,8 @@ const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 const LINES_PER_MESSAGE: usize = 2_000;
 /// Further bans of one batch are only counted.
 const MAX_LOG_LINES: usize = 10;
+/// A node that joins may get thousands of bans at once, which must not displace all other events.
+const MAX_EVENTS_PER_BATCH: usize = 20;
 
 pub(crate) async fn run(registry: &Registry, mut streams: mpsc::Receiver<PeerStream>) {
     let bans = registry.bans();
@@ -33,7 +36,12 @@ pub(crate) async fn run(registry: &Registry, mut streams: mpsc::Receiver<PeerStr
             spawn_in(&mut tasks, exchange(Arc::clone(bans), stream, Arc::clone(&merged)));
         }
     };
-    tokio::join!(serving, publish_changes(bans, offenders, &merged), forget_offences(registry));
+    tokio::join!(
+        serving,
+        publish_changes(bans, offenders, &merged),
+        forget_offences(registry),
+        report_orders(registry)
+    );
 }
 
 async fn publish_changes(bans: &Bans, mut offenders: mpsc::Receiver<Offender>, merged: &Notify) {
@@ -91,6 +99,35 @@ async fn forget_offences(registry: &Registry) {
             if let Some(offences) = view.and_then(|view| view.offences.as_ref()) {
                 offences.reset(offences.keys().of_address(key.network.addr()), uptime());
             }
+        }
+    }
+}
+
+/// Emits an event for each ban that an operator adds or lifts, on any node. Automatic bans get none,
+/// since clients decide how many there are.
+async fn report_orders(registry: &Registry) {
+    // Older bans come from a restart, an upgrade or a peer, and have had their events. The uptime is
+    // rounded up, so that no ban of the first second is taken for one of those.
+    let started = unix_time().cast_unsigned().saturating_sub(uptime().as_secs() + 1);
+    let mut published = registry.bans().subscribe();
+    let mut cursor = ChangeCursor::default();
+    loop {
+        let mut records = registry.bans().records(&mut cursor);
+        records.retain(|record| record.is_by_operator() && record.ban().since >= started);
+
+        for record in &records[records.len().saturating_sub(MAX_EVENTS_PER_BATCH)..] {
+            let Ban { key, remaining, .. } = record.ban();
+            let kind = EventKind::Ban {
+                network: display_network(key.network).to_string(),
+                listener: key.listener.clone(),
+                remaining: *remaining,
+            };
+            let reason = if remaining.is_zero() { Reason::BanLifted } else { Reason::ClientBanned };
+            registry.events().emit(kind, reason);
+        }
+
+        if published.changed().await.is_err() {
+            return;
         }
     }
 }
