@@ -103,8 +103,13 @@ const CACHE_SLOTS: usize = 1_024;
 /// What a `User-Agent` claims to be.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Agent {
-    Person { browser: &'static str, system: &'static str },
+    Person {
+        browser: &'static str,
+        system: &'static str,
+    },
     Bot(Cow<'static, str>),
+    /// No request was read, as from a banned client, so nothing is claimed.
+    Unread,
 }
 
 /// Remembers which of the recent user agents are bots, by their hashes.

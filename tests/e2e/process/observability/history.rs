@@ -176,6 +176,29 @@ fn the_last_events_before_an_upgrade_and_a_stop_are_stored() {
 }
 
 #[test]
+fn a_banned_client_counts_for_the_site_that_it_names_and_is_no_bot() {
+    let origin = Origin::start("a");
+    let state = TempDir::new();
+    let site = "[site.'a.test']\nlistener = 'web'\nrespond.status = 200";
+    let proxy = start(config(state.path(), &origin).append(site));
+    let ban = |network| run_cli_on(&proxy, &["ban", "add", network]).expect_success();
+
+    ban("192.0.2.1");
+    assert_eq!(visit(&proxy, 0, "/"), 403);
+    let of_site =
+        || proxy.admin.read::<SiteHistory>("/api/v1/history/sites/a.test?client=192.0.2.1");
+    wait_until("the rejection is stored", WAIT_TIMEOUT, || !of_site().top.errors.is_empty());
+    assert_eq!(of_site().top.errors[0].value, "403 client-banned");
+
+    // The peer itself is rejected before its request is read.
+    ban("127.0.0.1");
+    assert_eq!(visit(&proxy, 1, "/"), 403);
+    let SiteHistory { top, summary, .. } = wait_for_requests(&proxy, 1);
+    assert_eq!(top.errors[0].value, "403 client-banned");
+    assert_eq!((top.bots, summary.people), (Vec::new(), Some(0)));
+}
+
+#[test]
 fn a_full_disk_is_a_problem_and_costs_no_request_and_no_total() {
     let Ok(disk) = SmallDisk::mount(4 << 20) else { skip!("needs a tmpfs") };
     let origin = Origin::start("a");

@@ -84,7 +84,7 @@ function Page({ onNewSession }: { onNewSession: () => void }) {
           {view === "" && <OverviewPage overview={overview} events={events} />}
           {view === "sites" && <SitesPage overview={overview} events={events} />}
           {view === "history" && !name && <HistoryPage query={query} />}
-          {view === "history" && name && <SiteHistoryPage key={name} site={name} query={query} />}
+          {view === "history" && name && <SiteHistoryPage key={name} site={name} query={query} listeners={overview.listeners} />}
           {view === "listeners" && !name && <ListenersPage overview={overview} />}
           {view === "listeners" && name && <ListenerPage key={name} name={name} overview={overview} events={events} />}
           {view === "routes" && <RoutesPage overview={overview} />}

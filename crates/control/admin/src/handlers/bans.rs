@@ -17,11 +17,26 @@ use crate::views::orders;
 
 const DURATION_RANGE_S: RangeInclusive<u64> = 1..=365 * 24 * 3600;
 
+#[derive(Deserialize)]
+#[cfg_attr(test, derive(utoipa::IntoParams))]
+#[serde(deny_unknown_fields)]
+#[cfg_attr(test, into_params(parameter_in = Query))]
+pub(crate) struct BansQuery {
+    /// Only those that cover this address or network.
+    network: Option<String>,
+}
+
 /// The bans in force.
 #[cfg_attr(test, utoipa::path(get, path = "/api/v1/bans", operation_id = "bans", tag = "traffic",
+    params(BansQuery),
     responses((status = 200, body = Vec<Ban>))))]
-pub(crate) async fn list(State(app): SharedState, _: EmptyQuery) -> Json<Vec<Ban>> {
-    Json(app.registry.bans().active(|_| true).into_iter().map(orders::ban).collect())
+pub(crate) async fn list(
+    State(app): SharedState,
+    QueryParams(query): QueryParams<BansQuery>,
+) -> ApiResult<Json<Vec<Ban>>> {
+    let wanted = query.network.as_deref().map(parse_network).transpose()?;
+    let covers = |key: &BanKey| wanted.is_none_or(|wanted| key.network.contains(&wanted));
+    Ok(Json(app.registry.bans().active(covers).into_iter().map(orders::ban).collect()))
 }
 
 /// Bans a network, on all nodes. Its new connections and requests are rejected.

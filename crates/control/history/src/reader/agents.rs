@@ -12,6 +12,13 @@ use crate::user_agents::Agent;
 pub(super) struct Agents(HashMap<String, Rc<Agent>>);
 
 impl Agents {
+    pub(super) fn of_request(&mut self, method: &str, user_agent: &str) -> Rc<Agent> {
+        if method.is_empty() && user_agent.is_empty() {
+            return Rc::new(Agent::Unread);
+        }
+        self.get(user_agent)
+    }
+
     pub(super) fn get(&mut self, user_agent: &str) -> Rc<Agent> {
         if let Some(known) = self.0.get(user_agent) {
             return Rc::clone(known);
@@ -24,13 +31,17 @@ impl Agents {
 }
 
 pub(super) fn matches(filter: &HistoryFilter, agent: &Agent) -> bool {
-    let audience = if agent.bot().is_some() { Audience::Bots } else { Audience::People };
+    let audience = match agent {
+        Agent::Person { .. } => Some(Audience::People),
+        Agent::Bot(_) => Some(Audience::Bots),
+        Agent::Unread => None,
+    };
     let names = [
         (&filter.browser, agent.browser()),
         (&filter.system, agent.system()),
         (&filter.bot, agent.bot()),
     ];
 
-    filter.audience.is_none_or(|wanted| wanted == audience)
+    filter.audience.is_none_or(|wanted| Some(wanted) == audience)
         && names.iter().all(|(wanted, name)| wanted.is_none() || wanted.as_deref() == *name)
 }

@@ -72,6 +72,7 @@ pub(super) fn newest(
     let mut statement = connection.prepare(&format!(
         "SELECT * FROM requests INDEXED BY requests_by_time WHERE {MATCHES} ORDER BY time_ms DESC"
     ))?;
+    let method_column = statement.column_index("method")?;
     let user_agent_column = statement.column_index("user_agent")?;
     let mut rows = statement.query(&searched.parameters()[..])?;
 
@@ -79,7 +80,8 @@ pub(super) fn newest(
     let mut listed = Vec::new();
     let mut last_ms = until_ms.cast_unsigned();
     while let Some(row) = rows.next()? {
-        let agent = known_agents.get(row.get_ref(user_agent_column)?.as_str()?);
+        let method = row.get_ref(method_column)?.as_str()?;
+        let agent = known_agents.of_request(method, row.get_ref(user_agent_column)?.as_str()?);
         if !agents::matches(selection.filter, &agent) {
             continue;
         }

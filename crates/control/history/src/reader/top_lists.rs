@@ -101,7 +101,8 @@ pub(super) fn read(
             let mut rows = statement
                 .query(params_from_iter(selection.parameters().into_iter().chain(stratum)))?;
             while let Some(row) = rows.next()? {
-                let agent = known_agents.get(row.get_ref(USER_AGENT)?.as_str()?);
+                let method = row.get_ref(METHOD)?.as_str()?;
+                let agent = known_agents.of_request(method, row.get_ref(USER_AGENT)?.as_str()?);
                 if agents::matches(selection.filter, &agent) {
                     sums.add(row, &agent, f64::from(1 << lowest), steps)?;
                 }
@@ -175,7 +176,7 @@ impl Sums {
         let [method, path] = [text(METHOD)?, text(PATH)?].map(str::as_bytes);
         let visit = Visit {
             visitor: identity.iter().fold(day, |seed, part| xxh3_64_with_seed(part, seed)),
-            is_bot: agent.bot().is_some(),
+            is_bot: !matches!(agent, Agent::Person { .. }),
             is_page_request: is_page_request(method, path, request.status),
             latency_us: request.latency_us,
         };
@@ -184,7 +185,7 @@ impl Sums {
         for (index, list) in self.lists.iter_mut().enumerate() {
             // Requests without a user agent have an entry among the bots.
             let value = text(index)?;
-            if !value.is_empty() || index == USER_AGENT {
+            if !value.is_empty() || (index == USER_AGENT && *agent != Agent::Unread) {
                 list.add(value, amounts);
             }
         }

@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use evenkeel_cache::CacheResult;
 use evenkeel_config::{LogField, LogFields};
-use evenkeel_state::{ClientInfo, RedactedText, history_name};
+use evenkeel_state::{ClientInfo, RedactedText, TailCandidate, history_name};
 use evenkeel_telemetry::history::{RequestFigures, RequestTexts};
 use evenkeel_types::Reason;
 
@@ -45,10 +45,22 @@ pub(super) fn report(
 
     // A relay that has moved here in an upgrade has only the label of its route.
     let listener = &client_info.view.config;
-    let route = line.matched_route.or_else(|| {
+    let mut route = line.matched_route.or_else(|| {
         let label = line.route?;
         listener.routes().iter().map(AsRef::as_ref).find(|route| &*route.label == label)
     });
+
+    // A banned client is rejected before routing, but the owner looks for it under the site.
+    if reason == Reason::ClientBanned && line.host.is_some() {
+        let request = TailCandidate {
+            text,
+            client: figures.client,
+            status: line.status,
+            total: timings.total,
+        };
+        let found = client_info.view.table.find(&request);
+        route = found.and_then(|index| listener.routes().get(index)).map(AsRef::as_ref);
+    }
 
     let mut address = [0; 128];
     let [method, host, path] = text.parts().map(str::as_bytes);

@@ -48,6 +48,9 @@ export function TailPage() {
           {isPaused ? "Paused." : isOpen ? "Watching." : "Not connected."}
           {hasGap && " Requests during an interruption are not shown."}
         </p>
+        {new URLSearchParams(query).has("host") && (
+          <p><small>A connection that is rejected at once, as that of a <a href="#/bans">banned client</a>, names no host. Filter by its client instead.</small></p>
+        )}
         {missed > 0 && <p class="bad">Missed {count(missed, "request")}; narrow the filter.</p>}
         <Table label="Latest requests" rows={rows} columns={COLUMNS} id={({ id }) => id} nothing="No matching request has ended yet." />
       </section>

@@ -37,7 +37,7 @@ function Request({ request, link }: { request: StoredRequest; link: Props["link"
     <li class={tone}>
       <time dateTime={time}>{moment(time)}</time>
       <div>
-        <span><span class={`state ${tone}`}>{status || "none"}</span> {method} {path && <a href={link({ page: path })}>{pathText(path)}</a>}</span>
+        <span><span class={`state ${tone}`}>{status || "none"}</span> {method || "No request was read"} {path && <a href={link({ page: path })}>{pathText(path)}</a>}</span>
         {reason !== "finished" && <Reason name={reason} />}
         <small>{client && <><a href={link({ client })}>{client}</a> · </>}{facts.join(" · ")}</small>
       </div>

@@ -7,6 +7,8 @@ import { usePolled } from "../../polling";
 import { Chart, type Line, type Mark } from "../../parts/chart";
 import { Events } from "../../parts/events";
 import { eventTone, SEVERITY_TONES } from "../../status";
+import type { Listener } from "../../types";
+import { BannedClient } from "./banned";
 import { Figures } from "./figures";
 import { Incidents } from "./incidents";
 import { address, around, DAY_S, describe, FILTERS, HOUR_S, periodOf, Periods, POLL_MS, reportQuery, Rounding, seconds } from "./period";
@@ -35,7 +37,7 @@ const BYTES: Line<Totals>[] = [
 
 const AUDIENCES: [string, string | null][] = [["Everyone", null], ["People", "people"], ["Bots", "bots"]];
 
-export function SiteHistoryPage({ site, query }: { site: string; query: string }) {
+export function SiteHistoryPage({ site, query, listeners }: { site: string; query: string; listeners: Listener[] }) {
   const { data: report, error } = usePolled<SiteHistory>(`history/sites/${segment(site)}?${reportQuery(query)}`, POLL_MS, { keepsLast: true });
   const parameters = new URLSearchParams(query);
   const link = (changes: Changes) => address(site, query, changes);
@@ -63,6 +65,7 @@ export function SiteHistoryPage({ site, query }: { site: string; query: string }
           </button>
         ))}
       </div>
+      <BannedClient site={site} query={query} listeners={listeners} />
       {report ? <Report report={report} site={site} query={query} link={link} /> : <Unavailable error={error} />}
     </>
   );
