@@ -6,8 +6,9 @@ use evenkeel_config::{Action, Config, Route};
 use evenkeel_history::KnownSite;
 use evenkeel_state::history_name;
 
+const REDIRECT_FROM_ENDING: &str = "_redirect_from";
 /// How the names of the redirects end that a site implies.
-const REDIRECT_ENDINGS: [&str; 2] = ["_to_https", "_redirect_from"];
+const REDIRECT_ENDINGS: [&str; 2] = ["_to_https", REDIRECT_FROM_ENDING];
 /// The redirect that all sites on port 443 share.
 const SHARED_REDIRECT: &str = "to_https";
 
@@ -35,6 +36,16 @@ pub(crate) fn known_sites(config: &Config) -> HashMap<String, KnownSite> {
     sites
 }
 
+/// Whether a site has this host, or redirects from it.
+pub(crate) fn is_own_host(config: &Config, site: &str, host: &str) -> bool {
+    let mut routes = config.listeners.iter().flat_map(|listener| listener.routes());
+    routes.any(|route| {
+        let is_of_site = route.site.as_ref().is_some_and(|own| own.name.as_str() == site)
+            || route.label.strip_suffix(REDIRECT_FROM_ENDING) == Some(site);
+        is_of_site && route.when.host.as_ref().is_some_and(|pattern| pattern.matches(host))
+    })
+}
+
 /// Whether a route is one of the redirects that sites imply.
 pub fn is_implied_redirect(route: &Route) -> bool {
     let label = &*route.label;
@@ -48,6 +59,17 @@ mod tests {
     use evenkeel_config::{EmptySource, load};
 
     use super::*;
+
+    #[test]
+    fn a_site_owns_its_aliases_and_the_hosts_that_redirect_to_it() {
+        let text = "site.'a.localhost' = { respond.status = 200, aliases = 'm.a.localhost', redirect_from = 'www.a.localhost' }\n\
+                    site.'b.localhost'.respond.status = 200\n";
+        let config = load(text, "", &EmptySource).unwrap();
+
+        let hosts = ["a.localhost", "m.a.localhost", "www.a.localhost", "b.localhost"];
+        let is_own = hosts.map(|host| is_own_host(&config, "a.localhost", host));
+        assert_eq!(is_own, [true, true, true, false]);
+    }
 
     #[test]
     fn listeners_and_redirects_that_sites_imply_are_internal() {

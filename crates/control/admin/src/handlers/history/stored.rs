@@ -18,7 +18,7 @@ use serde::Deserialize;
 use crate::app::{ApiResult, AppState, SharedState};
 use crate::control::ApiRejection;
 use crate::extract::{PathParams, QueryParams, bad_input};
-use crate::views::history_sites::known_sites;
+use crate::views::history_sites::{is_own_host, known_sites};
 
 const DAY_S: u64 = 24 * 3_600;
 const MAX_LIST_ENTRIES: usize = 1_000;
@@ -137,7 +137,7 @@ pub(crate) async fn site(
     let running = known_sites(&app.registry.snapshot().config).remove(&site);
     let is_running = running.is_some();
     let pools = running.unwrap_or_default().pools;
-    let query = SiteQuery { site, pools, period: period.period()?, filter, lists };
+    let query = SiteQuery { site: site.clone(), pools, period: period.period()?, filter, lists };
 
     let report = app.read_history(move |reader| {
         let is_known = is_running || reader.has_site(&query.site)?;
@@ -146,6 +146,8 @@ pub(crate) async fn site(
     let mut report = report.await?.ok_or(unknown)?;
 
     let config = Arc::clone(&app.registry.snapshot().config);
+    report.top.referrers.retain(|entry| !is_own_host(&config, &site, &entry.value));
+
     let is_shortened = config.history.as_ref().is_some_and(|history| history.short_addresses);
     for entry in &mut report.top.clients {
         entry.network = entry.value.parse().ok().map(|client| network_to_ban(client, is_shortened));
