@@ -326,6 +326,7 @@ fn connections_and_clients_have_ages_and_no_escapes() {
         client: "10.1.2.3:5\x1b[2J".into(),
         listener: "web".into(),
         target: None,
+        pool: None,
         age_s: 200,
         requests: 3,
         bytes_in: 1,

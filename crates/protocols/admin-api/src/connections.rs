@@ -38,6 +38,9 @@ pub struct Connection {
     pub listener: String,
     /// The target that serves it now; null between requests.
     pub target: Option<String>,
+    /// The pool of its current or last request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pool: Option<String>,
     /// Seconds since it was accepted.
     pub age_s: u64,
     /// Received requests (HTTP, DNS) or datagrams (UDP).

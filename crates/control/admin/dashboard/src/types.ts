@@ -250,6 +250,7 @@ export interface Connection {
   client: string;
   listener: string;
   target: string | null;
+  pool?: string;
   age_s: number;
   requests: number;
   bytes_in: number;

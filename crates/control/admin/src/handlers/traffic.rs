@@ -116,10 +116,11 @@ pub(crate) async fn connections(
     let snapshot = app.registry.snapshot();
     let flows = app.flows(FlowCommand::List(limit.saturating_sub(list.len()))).await?;
     let targets = convert::targets_by_id(&snapshot);
+    let pools = convert::pools_by_target(&snapshot);
     let shown = list
         .iter()
         .chain(&flows.listed)
-        .map(|connection| convert::connection(connection, &targets));
+        .map(|connection| convert::connection(connection, &targets, &pools));
     Ok((
         total_count_header(in_old + list.len() + flows.count),
         Json(old.into_iter().chain(shown).take(limit).collect()),

@@ -356,16 +356,28 @@ pub(crate) fn targets_by_id(snapshot: &Snapshot) -> HashMap<TargetId, &Target> {
     all.map(|target| (target.id, &**target)).collect()
 }
 
+/// The pool of each target.
+pub(crate) fn pools_by_target(snapshot: &Snapshot) -> HashMap<TargetId, &Pool> {
+    let mut pools = HashMap::new();
+    for pool in snapshot.listed_pools() {
+        pools.extend(pool.targets.iter().map(|target| (target.id, &**pool)));
+    }
+    pools
+}
+
 pub(crate) fn connection(
     view: &ConnectionView,
     targets: &HashMap<TargetId, &Target>,
+    pools: &HashMap<TargetId, &Pool>,
 ) -> api::Connection {
     let target = view.target.and_then(|id| targets.get(&id));
+    let pool = view.last_target.and_then(|id| pools.get(&id));
     api::Connection {
         id: view.id.to_string(),
         client: view.client.to_string(),
         listener: view.listener.to_string(),
         target: target.map(|target| target.address.to_string()),
+        pool: pool.map(|pool| pool.name().to_string()),
         age_s: view.since.elapsed().as_secs(),
         requests: view.requests,
         bytes_in: view.bytes_in,

@@ -415,6 +415,7 @@ fn parse_connection(record: &str) -> Option<Connection> {
         client: fields.next()?.to_owned(),
         listener: fields.next()?.to_owned(),
         target: fields.next().filter(|target| !target.is_empty()).map(str::to_owned),
+        pool: None,
         age_s: fields.next()?.parse().ok()?,
         requests: fields.next()?.parse().ok()?,
         bytes_in: fields.next()?.parse().ok()?,

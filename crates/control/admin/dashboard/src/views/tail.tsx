@@ -10,7 +10,7 @@ import { MAX_ROWS, type Row, useTail } from "../tail";
 const FIELDS = ["host", "path", "status", "client", "min_duration_ms"];
 
 /** The rows show a client with its port, which the filter does not take. */
-const withoutPort = (client: string): string => client.replace(/^([\d.]+):\d+$|^\[(.+)\](?::\d+)?$/, "$1$2");
+export const withoutPort = (client: string): string => client.replace(/^([\d.]+):\d+$|^\[(.+)\](?::\d+)?$/, "$1$2");
 
 export function TailPage() {
   const query = only(useView().query, FIELDS);
