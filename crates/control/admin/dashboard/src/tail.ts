@@ -1,5 +1,5 @@
 // Follows the stream of requests.
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { ApiError, eventData, send } from "./api";
 import { load, store } from "./storage";
 import type { EndedRequest } from "./types";
@@ -40,11 +40,11 @@ function restored(query: string): Tail {
 /** The latest requests that match a query. While paused, the stream is closed, and costs the balancer nothing. */
 export function useTail(query: string, isPaused: boolean): Tail {
   const [tail, setTail] = useState(EMPTY);
-  useEffect(() => setTail(restored(query)), [query]);
+  useLayoutEffect(() => setTail(restored(query)), [query]);
 
   const captured = useRef<Captured>(undefined);
   captured.current = { query, rows: tail.rows, missed: tail.missed };
-  useEffect(() => {
+  useLayoutEffect(() => {
     const save = () => store(STORAGE_KEY, captured.current);
     addEventListener("pagehide", save);
     return () => {

@@ -32,6 +32,22 @@ async function keepFiltersAndOrders({ page, balancer, go }) {
   await page.locator('th[aria-sort="descending"]', { hasText: "Route" }).waitFor();
 }
 
+async function typeAsSoonAsAFormAppears({ page, go, see }) {
+  await go("slow");
+  await see("The busiest clients");
+  await page.evaluate(() => new MutationObserver((_, observer) => {
+    const field = document.querySelector('input[name="path"]');
+    if (!field) return;
+    field.value = "/early";
+    observer.disconnect();
+  }).observe(document.body, { childList: true, subtree: true }));
+
+  await go("tail");
+  await see("Watching.");
+  assert.equal(await page.getByLabel("Path").inputValue(), "/early");
+  await page.getByLabel("Path").clear();
+}
+
 async function keepCapturedRequests({ page, balancer, go, see, press }) {
   await go("tail");
   await page.getByLabel("Client").fill("127.0.0.1:33895");
@@ -43,8 +59,8 @@ async function keepCapturedRequests({ page, balancer, go, see, press }) {
 
   for (const leaveAndReturn of [() => go("slow").then(() => see("The busiest clients")).then(() => page.goBack()), () => page.reload()]) {
     await leaveAndReturn();
-    await see(`GET ${PAGE}`);
     await see("Paused.");
+    await see(`GET ${PAGE}`);
     assert.equal(await page.getByLabel("Client").inputValue(), "127.0.0.1");
   }
 }
@@ -117,4 +133,4 @@ async function pressEveryButtonWithTheReadToken({ page, balancer, go, see, press
 await runSteps((port) => `history = true
 site."http://${SITE}:${port}".targets = ["${target}"]
 ${Array.from({ length: 300 }, (_, number) => `site."http://site${number}.localhost:${port}".respond.status = 200`).join("\n")}
-`, [keepFiltersAndOrders, keepCapturedRequests, keepThePlaceInTheHistory, pressEveryButtonWithTheReadToken]);
+`, [keepFiltersAndOrders, typeAsSoonAsAFormAppears, keepCapturedRequests, keepThePlaceInTheHistory, pressEveryButtonWithTheReadToken]);

@@ -1,5 +1,5 @@
 // Requests as they end, like `evenkeel tail`.
-import { useEffect, useRef } from "preact/hooks";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { type Changes, fillForm, only, setParameters, useParameter, useView } from "../address";
 import { clock, count, latency, pathText } from "../format";
 import { Problem } from "../parts/confirm";
@@ -27,7 +27,8 @@ export function TailPage() {
     setParameters(changes);
   };
   const form = useRef<HTMLFormElement>(null);
-  useEffect(() => fillForm(form.current!, query, FIELDS), [query]);
+  // A later effect would erase what has been typed since the form appeared.
+  useLayoutEffect(() => fillForm(form.current!, query, FIELDS), [query]);
   return (
     <>
       <header class="title">
