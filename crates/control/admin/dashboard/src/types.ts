@@ -440,6 +440,10 @@ export interface Agent {
 
 export interface EndedRequest {
   time: string;
+  listener: string;
+  version: string;
+  bytes_in: number;
+  bytes_out: number;
   client: string;
   method: string | null;
   host: string | null;

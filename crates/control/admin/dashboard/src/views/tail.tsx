@@ -1,11 +1,13 @@
 // Requests as they end, like `evenkeel tail`.
-import { useLayoutEffect, useRef } from "preact/hooks";
+import type { ComponentChildren } from "preact";
+import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import { type Changes, fillForm, only, setParameters, useParameter, useView } from "../address";
-import { clock, count, latency, pathText } from "../format";
+import { clock, count, latency } from "../format";
 import { Problem } from "../parts/confirm";
 import { type Column, Table } from "../parts/table";
 import type { Tone } from "../status";
 import { MAX_ROWS, type Row, useTail } from "../tail";
+import { RequestDialog, requestTitle } from "./request";
 
 const FIELDS = ["host", "path", "status", "client", "min_duration_ms"];
 
@@ -17,6 +19,7 @@ export function TailPage() {
   const [paused, setPaused] = useParameter("paused");
   const isPaused = paused !== "";
   const { rows, missed, isOpen, hasGap, error } = useTail(query, isPaused);
+  const [opened, setOpened] = useState<Row>();
   const submit = (event: Event) => {
     event.preventDefault();
     const changes: Changes = { paused: null };
@@ -53,8 +56,9 @@ export function TailPage() {
           <p><small>A connection that is rejected at once, as that of a <a href="#/bans">banned client</a>, names no host. Filter by its client instead.</small></p>
         )}
         {missed > 0 && <p class="bad">Missed {count(missed, "request")}; narrow the filter.</p>}
-        <Table label="Latest requests" rows={rows} columns={COLUMNS} id={({ id }) => id} nothing="No matching request has ended yet." />
+        <Table label="Latest requests" rows={rows} columns={columns(setOpened)} id={({ id }) => id} nothing="No matching request has ended yet." />
       </section>
+      {opened && <RequestDialog request={opened} onClose={() => setOpened(undefined)} />}
     </>
   );
 }
@@ -63,16 +67,16 @@ export function statusTone(status: number | null): Tone {
   return status === null ? "idle" : status >= 500 ? "bad" : status >= 400 ? "warn" : "good";
 }
 
-function twoLines(first: string, rest: (string | false | null)[]) {
+function twoLines(first: string, rest: (string | false | null)[], shown: ComponentChildren = <span>{first}</span>) {
   const second = rest.filter(Boolean).join(" · ");
-  return <div class="who" title={`${first}\n${second}`}><span>{first}</span><small>{second}</small></div>;
+  return <div class="who" title={`${first}\n${second}`}>{shown}<small>{second}</small></div>;
 }
 
 function phase(name: string, time: (row: Row) => number | null): Column<Row> {
   return { name, cell: (row) => latency(time(row) ?? 0), isNumber: true, isExtra: true };
 }
 
-const COLUMNS: Column<Row>[] = [
+const columns = (open: (row: Row) => void): Column<Row>[] => [
   { name: "Time", cell: ({ time }) => clock(time), isExtra: true },
   {
     name: "Status",
@@ -83,7 +87,13 @@ const COLUMNS: Column<Row>[] = [
       </div>
     ),
   },
-  { name: "Request", cell: ({ method, path, host, client }) => twoLines(`${method ?? "–"} ${pathText(path ?? "")}`, [host, `from ${client.replace(/:0$/, "")}`]) },
+  {
+    name: "Request",
+    cell: (row) => {
+      const title = requestTitle(row);
+      return twoLines(title, [row.host, `from ${row.client.replace(/:0$/, "")}`], <button class="opens" aria-haspopup="dialog" onClick={() => open(row)}>{title}</button>);
+    },
+  },
   {
     name: "Target",
     cell: ({ target, route, pool, attempts, cache, cache_detail }) =>
