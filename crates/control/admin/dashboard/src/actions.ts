@@ -20,6 +20,8 @@ export interface Action {
   warning?: string;
   /** Whether it changes a file or only the running configuration. An automatic rollback undoes both. */
   edits?: "file" | "running";
+  /** The file that it writes or removes. */
+  file?: string;
   /** The effect says that it outlasts a restart, so the dialog must report a response that denies this. */
   outlastsRestart?: boolean;
 }
@@ -134,29 +136,29 @@ export function replace(text: string, etag: string | null): Action {
 }
 
 /** What all changes of a configuration file share. */
-function ofFile(effect: string, call: Call): Pick<Action, "effect" | "call" | "dryRun" | "line" | "edits"> {
-  return { effect: [`${effect} The files are then reloaded.`], call, dryRun: { ...call, path: `${call.path}?dry_run=1` }, line: [], edits: "file" };
+function ofFile(file: string, effect: string, call: Call): Pick<Action, "effect" | "call" | "dryRun" | "line" | "edits" | "file"> {
+  return { effect: [`${effect} The files are then reloaded.`], call, dryRun: { ...call, path: `${call.path}?dry_run=1` }, line: [], edits: "file", file };
 }
 
 export function saveFile(file: string, text: string, etag: string | null): Action {
   // With a line end, even an empty text is a body.
   const call = { method: "PUT", path: `config/files/${segment(file)}`, body: text || "\n", etag };
-  return { title: `Save ${file}`, label: "Save", ...ofFile("Your text replaces the file.", call) };
+  return { title: `Save ${file}`, label: "Save", ...ofFile(file, "Your text replaces the file.", call) };
 }
 
 export function addSite(address: string, keys: SiteKeys, file: string, acceptsTerms = false): Action {
   const call = { method: "POST", path: "sites", body: { address, keys, ...(acceptsTerms && { accept_terms: true }) } };
-  return { title: `Add ${address}`, label: "Save", ...ofFile(`The site is written to ${file}.`, call) };
+  return { title: `Add ${address}`, label: "Save", ...ofFile(file, `The site is written to ${file}.`, call) };
 }
 
 export function editSite(name: string, patch: SiteKeys, file: string, etag: string | null): Action {
   const call = { method: "PATCH", path: `sites/${segment(name)}`, body: patch, etag };
-  return { title: `Change ${name}`, label: "Save", ...ofFile(`The change is written to ${file}.`, call) };
+  return { title: `Change ${name}`, label: "Save", ...ofFile(file, `The change is written to ${file}.`, call) };
 }
 
 export function removeSite(name: string, file: string, etag: string | null): Action {
   const call = { method: "DELETE", path: `sites/${segment(name)}`, etag };
-  return { title: `Remove ${name}`, label: "Remove", isDestructive: true, ...ofFile(`The site and its routes are removed from ${file}.`, call) };
+  return { title: `Remove ${name}`, label: "Remove", isDestructive: true, ...ofFile(file, `The site and its routes are removed from ${file}.`, call) };
 }
 
 /** `revision` is the one that the text is based on. The call is rejected if the configuration has changed since. */

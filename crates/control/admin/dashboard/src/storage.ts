@@ -38,7 +38,11 @@ export function useDraft<T>(name: string): [T | undefined, (draft: T | undefined
 
 /** The names of the drafts that begin with this text, without it. */
 export function draftNames(prefix: string): string[] {
-  const start = DRAFT + prefix;
+  return keysAfter(DRAFT + prefix);
+}
+
+/** The keys that begin with this text, without it. */
+export function keysAfter(start: string): string[] {
   return [...memory.keys()].filter((key) => key.startsWith(start)).map((key) => key.slice(start.length));
 }
 

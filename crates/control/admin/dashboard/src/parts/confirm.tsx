@@ -3,6 +3,7 @@ import type { ComponentChildren, ComponentProps } from "preact";
 import { useContext, useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, isReadOnly, send } from "../api";
 import { apiLine, type Action, shellLine } from "../actions";
+import { keepingText } from "../earlier-texts";
 import { span } from "../format";
 import { CurrentStatus } from "../status";
 import type { FleetChange, Plan } from "../types";
@@ -89,7 +90,8 @@ export function Confirm({ action, children, renew, onClose }: Props) {
     setError(undefined);
     const patience = setTimeout(() => setOverdue(true), PATIENCE_MS);
     try {
-      const response = await send({ ...action.call, etag: preview?.etag });
+      const call = () => send({ ...action.call, etag: preview?.etag });
+      const response = await (action.file ? keepingText(action.file, call) : call());
       const result = JSON.parse(await response.text() || "null");
       if (result?.changes) setPlan(result);
       else if (result?.file) setPlan(result.plan);

@@ -27,6 +27,8 @@ interface Props {
   title: string;
   /** Null if it has been removed, so that only the draft is left. */
   stored: string | null;
+  /** The text that the user's last save has replaced. */
+  earlier?: string;
   isReadOnly?: boolean;
   /** The action that stores a text, unless `stored` is out of date. */
   actionFor: (text: string) => Action;
@@ -47,7 +49,7 @@ interface Check {
 
 const POSITION = /^(.+?):(\d+):\d+: /;
 
-export function DraftEditor({ name, title, stored, isReadOnly, actionFor, isOwnFile = () => true, reload, dialog }: Props) {
+export function DraftEditor({ name, title, stored, earlier, isReadOnly, actionFor, isOwnFile = () => true, reload, dialog }: Props) {
   const [draft, setDraft] = useDraft<Draft>(name);
   const [discarded, setDiscarded] = useState<Draft>();
   const [check, setCheck] = useState<Check>();
@@ -115,6 +117,9 @@ export function DraftEditor({ name, title, stored, isReadOnly, actionFor, isOwnF
       {!isReadOnly && (
         <footer>
           {(draft ?? discarded) && <button onClick={draft ? discard : () => setDraft(discarded)}>{draft ? "Discard" : "Restore the discarded text"}</button>}
+          {!draft && earlier !== undefined && earlier !== stored && (
+            <button onClick={() => setDraft({ text: earlier, base: stored ?? "" })}>Restore the text before your last save</button>
+          )}
           {isOutdated && <button onClick={() => { setCheck(undefined); setDraft({ text, base: stored }); }}>Keep my text</button>}
           <button disabled={!canCheck} onClick={compare}>What would change?</button>
           <button class="main" disabled={!plan} onClick={save}>{action.label} …</button>

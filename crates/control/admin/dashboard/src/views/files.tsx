@@ -3,6 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import { saveFile } from "../actions";
 import { useParameter } from "../address";
 import { type ApiError, read } from "../api";
+import { earlierText, filesWithEarlierText } from "../earlier-texts";
 import { DraftEditor } from "../parts/draft-editor";
 import { draftNames } from "../storage";
 import type { ConfigFile } from "../types";
@@ -17,9 +18,9 @@ export function FileEditor({ version }: { version: number | undefined }) {
   const load = () => read<ConfigFile[]>("config/files").then(setFiles, setReadError);
   useEffect(() => void load(), [version]);
 
-  // A file that has been removed stays listed while it has a draft, or is open.
+  // A file that has been removed stays listed while it has a draft or an earlier text, or is open.
   const edited = draftNames(DRAFT_PREFIX);
-  const names = [...new Set([...(files ?? []).map(({ name }) => name), ...edited, ...(chosen ? [chosen] : [])])];
+  const names = [...new Set([...(files ?? []).map(({ name }) => name), ...edited, ...filesWithEarlierText(), ...(chosen ? [chosen] : [])])];
   const name = chosen || names[0];
   if (!files || name === undefined) {
     return <p class="nothing">{readError?.message ?? "Loading …"} {readError && <button onClick={load}>Try again</button>}</p>;
@@ -40,7 +41,7 @@ export function FileEditor({ version }: { version: number | undefined }) {
       {file?.text === null ? (
         <p class="nothing">Not every user of the machine can read {name}, so showing it needs the admin token, root or the user of the process.</p>
       ) : (
-        <DraftEditor key={name} name={DRAFT_PREFIX + name} title={name} stored={file?.text ?? null} reload={load}
+        <DraftEditor key={name} name={DRAFT_PREFIX + name} title={name} stored={file?.text ?? null} earlier={earlierText(name)} reload={load}
           actionFor={(text) => saveFile(name, text, file?.etag ?? null)} isOwnFile={(path) => isSameFile(path, name)} />
       )}
     </>
