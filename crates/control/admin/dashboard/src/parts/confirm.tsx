@@ -81,6 +81,10 @@ export function Confirm({ action, children, renew, onClose }: Props) {
   useEffect(() => {
     if (!isBusy && (isAsked || isDone || error)) closeButton.current?.focus();
   }, [isBusy, isAsked, isDone]);
+  // A plan replaces the part of the dialog that had the first button.
+  useEffect(() => {
+    if (preview && !dialog.current?.contains(document.activeElement)) closeButton.current?.focus();
+  }, [preview]);
 
   const act = async (event: Event) => {
     event.preventDefault();
