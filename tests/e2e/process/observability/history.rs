@@ -2,16 +2,17 @@
 
 use std::path::Path;
 
-use evenkeel_admin_api::{SiteHistory, TargetState, Totals};
+use evenkeel_admin_api::{SiteHistory, TargetState, TopEntry, Totals};
+use evenkeel_testkit::GeoValue::{Map, Text};
 use evenkeel_testkit::{
-    Client, Config, Evenkeel, NewProcess, Origin, SmallDisk, TempDir, WAIT_TIMEOUT, need, signal,
-    skip, wait_until,
+    Client, Config, Evenkeel, NewProcess, Origin, SmallDisk, TempDir, WAIT_TIMEOUT, geo_database,
+    need, signal, skip, wait_until,
 };
 use serde_json::Value;
 
 use crate::process::helpers::run_cli_on;
 use crate::real::helpers::run_ok;
-use crate::support::start;
+use crate::support::{launch, start};
 
 const SECRET: &str = "s3cr3t";
 
@@ -37,6 +38,10 @@ fn response_to(proxy: &Evenkeel, visitor: usize, path: &str) -> evenkeel_testkit
         100 + visitor % 2,
     ));
     client.response("GET")
+}
+
+fn counts(list: &[TopEntry]) -> Vec<(&str, u64)> {
+    list.iter().map(|entry| (&*entry.value, entry.requests)).collect()
 }
 
 #[track_caller]
@@ -196,6 +201,64 @@ fn a_banned_client_counts_for_the_site_that_it_names_and_is_no_bot() {
     let SiteHistory { top, summary, .. } = wait_for_requests(&proxy, 1);
     assert_eq!(top.errors[0].value, "403 client-banned");
     assert_eq!((top.bots, summary.people), (Vec::new(), Some(0)));
+}
+
+#[test]
+fn countries_are_listed_and_narrow_a_report() {
+    let origin = Origin::start("a");
+    let state = TempDir::new();
+    let database = geo_database(&[
+        ("192.0.2.0/30", Map(&[("country_code", Text("DE"))])),
+        ("192.0.2.4/31", Map(&[("country_code", Text("FR"))])),
+    ]);
+    std::fs::write(state.path().join("countries.mmdb"), database).unwrap();
+    let geo = state.expand("geo.files = ['{dir}/countries.mmdb']");
+    let proxy = start(config(state.path(), &origin).top_level(geo));
+
+    // The last two addresses have no country.
+    (0..7).for_each(|visitor| assert_eq!(visit(&proxy, visitor, "/"), 200));
+    let report = wait_for_requests(&proxy, 7);
+    assert_eq!(counts(&report.top.countries), [("DE", 3), ("FR", 2)]);
+
+    let french: SiteHistory = proxy.admin.read("/api/v1/history/sites/web?country=FR");
+    assert_eq!(counts(&french.top.clients), [("192.0.2.4", 1), ("192.0.2.5", 1)]);
+    assert_eq!(french.summary.people, Some(2));
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn a_process_that_runs_through_midnight_counts_a_visitor_once_on_each_day() {
+    need!("faketime");
+    let origin = Origin::start("a");
+    let state = TempDir::new();
+    // The balancer reads this file at any moment, so it is replaced as a whole.
+    let set_clock = |time: &str| {
+        std::fs::rename(state.write("clock.new", time), state.path().join("clock")).unwrap();
+    };
+
+    set_clock("@2040-02-28 23:30:00");
+    let library = run_ok("faketime", &["-m", "now", "printenv", "LD_PRELOAD"]);
+    let proxy = launch(config(state.path(), &origin))
+        .env("LD_PRELOAD", library.trim())
+        .env("FAKETIME_TIMESTAMP_FILE", &state.expand("{dir}/clock"))
+        .env("FAKETIME_NO_CACHE", "1")
+        .env("FAKETIME_DONT_FAKE_MONOTONIC", "1")
+        .env("TZ", "UTC")
+        .start();
+
+    [0, 1, 2, 0].into_iter().for_each(|visitor| assert_eq!(visit(&proxy, visitor, "/"), 200));
+    wait_for_requests(&proxy, 4);
+    set_clock("@2040-02-29 00:30:00");
+    [0, 3, 0].into_iter().for_each(|visitor| assert_eq!(visit(&proxy, visitor, "/"), 200));
+    let both_days = wait_for_requests(&proxy, 7);
+
+    let figures = |period: &str| {
+        let report: SiteHistory = proxy.admin.read(&format!("/api/v1/history/sites/web?{period}"));
+        (report.totals.requests, report.summary.people)
+    };
+    assert_eq!(figures("from=2040-02-28T00:00:00Z&until=2040-02-29T00:00:00Z"), (4, Some(3)));
+    assert_eq!(figures("from=2040-02-29T00:00:00Z"), (3, Some(2)));
+    assert_eq!((both_days.summary.people, both_days.outages), (Some(5), Vec::new()));
 }
 
 #[test]
