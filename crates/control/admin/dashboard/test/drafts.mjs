@@ -1,7 +1,7 @@
 // The dashboard loses no work: node test/drafts.mjs PATH/TO/evenkeel [FOLDER FOR SCREENSHOTS]
 import assert from "node:assert/strict";
-import { mkdirSync, rmSync, writeFileSync } from "node:fs";
-import { lookAtAllWidths, origin, picture, until } from "./helpers.mjs";
+import { rmSync, writeFileSync } from "node:fs";
+import { lookAtAllWidths, origin, picture } from "./helpers.mjs";
 import { path, runSteps, text, TOKEN } from "./scene.mjs";
 
 const target = (await origin("blue")).at;
@@ -169,26 +169,6 @@ async function waitForTheResultOfASave({ page, balancer, go, see, press, dialog 
   await balancer.api("reload", "POST");
 }
 
-async function saveEveryKindOfSite({ balancer, go, press, dialog, agree }) {
-  mkdirSync(path("public"));
-  writeFileSync(path("public/page.html"), "page");
-  const kinds = [
-    ["Files", { Folder: path("public") }, 200],
-    ["PHP", { "Folder": path("public"), "Address of php-fpm": "127.0.0.1:1" }, 200],
-    ["Redirect", { "Redirect to": "https://example.com{path}" }, 307],
-  ];
-  for (const [kind, fields, status] of kinds) {
-    const host = `${kind.toLowerCase()}.localhost`;
-    await go("sites?add=1");
-    await dialog.getByLabel("Host", { exact: true }).fill(`http://${host}:${balancer.port}`);
-    await dialog.getByRole("radio", { name: kind }).press("Space");
-    for (const [label, value] of Object.entries(fields)) await dialog.getByRole("textbox", { name: label, exact: true }).fill(value);
-    await press("Show the plan");
-    await agree([], "Save", "add-site", true);
-    await until(async () => (await balancer.visit(host, "/page.html")) === status);
-  }
-}
-
 await runSteps((port) => `
 [site."http://shop.localhost:${port}"]
 targets = ["${target}"]
@@ -202,5 +182,4 @@ respond.status = 200
   seeAConflictInTheRunningConfiguration,
   editUsersWhileAnotherOperatorDoes,
   waitForTheResultOfASave,
-  saveEveryKindOfSite,
 ]);

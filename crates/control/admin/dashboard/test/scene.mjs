@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { get } from "node:http";
 import { join } from "node:path";
+import { text as readText } from "node:stream/consumers";
 import { promisify } from "node:util";
 import { folder, freePort, hands, program, runInBrowser, start, WIDE } from "./helpers.mjs";
 
@@ -13,8 +14,11 @@ export const READ_TOKEN = "only-reading";
 export const path = (name) => join(folder, name);
 export const text = (name) => readFileSync(path(name), "utf8");
 
-/** `configuration` gives the tables of the main file for the port of the listener `web`. The steps run in order, each logged in. */
-export async function runSteps(configuration, steps) {
+/**
+ * `configuration` gives the tables of the main file for the port of the listener `web`. The steps run in order, each logged in.
+ * `settings` are those of the browser's context.
+ */
+export async function runSteps(configuration, steps, settings = {}) {
   const [admin, port] = [await freePort(), await freePort()];
   mkdirSync(path("sites"));
   writeFileSync(path("evenkeel.toml"), `include = "sites/*.toml"
@@ -25,6 +29,9 @@ listener.web = { bind = "127.0.0.1:${port}", protocol = "http", http.trust_forwa
 ${configuration(port)}`);
 
   const run = async () => (await start(["run", path("evenkeel.toml")], "admin API:", { TOKEN, READ_TOKEN })).child;
+  const request = (host, url, headers) => new Promise((done, fail) => {
+    get({ host: "127.0.0.1", port, path: url, agent: false, headers: { host, ...headers } }, done).on("error", fail);
+  });
   const balancer = {
     port,
     process: await run(),
@@ -42,14 +49,16 @@ ${configuration(port)}`);
       assert.ok(response.ok, `${method} ${url}: ${answer}`);
       return answer && JSON.parse(answer);
     },
-    /** The status of a request to a site. */
-    visit: (host, url = "/", headers = {}) => new Promise((done, fail) => {
-      get({ host: "127.0.0.1", port, path: url, agent: false, headers: { host, ...headers } }, (response) => done(response.resume().statusCode)).on("error", fail);
-    }),
+    /** The status of a request to a site, as soon as its head has arrived. */
+    visit: async (host, url = "/", headers = {}) => (await request(host, url, headers)).resume().statusCode,
+    async fetch(host, url) {
+      const response = await request(host, url, {});
+      return { status: response.statusCode, headers: response.headers, body: await readText(response) };
+    },
   };
 
   await runInBrowser(async (browser) => {
-    const page = await (await browser.newContext({ viewport: WIDE })).newPage();
+    const page = await (await browser.newContext({ viewport: WIDE, ...settings })).newPage();
     const complaints = [];
     page.on("pageerror", (error) => complaints.push(String(error)));
     page.on("console", (message) => message.text().includes("Content Security Policy") && complaints.push(message.text()));
@@ -59,6 +68,16 @@ ${configuration(port)}`);
       ...hands(page),
       go: (view) => page.goto(`http://127.0.0.1:${admin}/#/${view}`),
       see: (wanted) => page.getByText(wanted).locator("visible=true").first().waitFor(),
+      field: (label) => scene.dialog.getByLabel(label, { exact: true }),
+      /** Opens the form of a site, and waits for its fields. */
+      async edit(site) {
+        await scene.go(`sites?edit=${site}`);
+        await scene.field("Switch the site off").waitFor();
+      },
+      async cancel() {
+        await scene.press("Cancel", scene.dialog);
+        await scene.dialog.waitFor({ state: "detached" });
+      },
       async logIn(token) {
         await page.getByLabel("Admin token").fill(token);
         await scene.press("Continue");
