@@ -109,10 +109,27 @@ impl PreferenceList {
         Self { next: random.below(size), skip: 1 + random.below(size - 1), size }
     }
 
-    fn next(&mut self) -> usize {
-        let place = self.next;
-        self.next = (place + self.skip) % self.size;
-        place as usize
+    /// Takes the next free entry on the list, and returns it with the number of entries examined.
+    /// It terminates if any entry is free, because the list has them all.
+    fn claim(&mut self, taken: &mut [u64]) -> (usize, u64) {
+        let mut next = self.next;
+        let mut examined = 0;
+        loop {
+            let place = next as usize;
+            examined += 1;
+            // Both terms are less than `size`, so a subtraction does the work of a division.
+            next += self.skip;
+            next = next.min(next.wrapping_sub(self.size));
+
+            let bit = 1 << (place % 64);
+            if let Some(word) = taken.get_mut(place / 64)
+                && *word & bit == 0
+            {
+                *word |= bit;
+                self.next = next;
+                return (place, examined);
+            }
+        }
     }
 }
 
@@ -124,6 +141,8 @@ fn fill(members: &[Member], size: u64) -> (Box<[u32]>, u64) {
     let mut preferences: Vec<PreferenceList> =
         members.iter().map(|member| PreferenceList::new(member, size)).collect();
     let mut table = vec![FREE; size as usize];
+    // One bit for each entry. Unlike the largest table, these fit the CPU's cache.
+    let mut taken = vec![0; size.div_ceil(64) as usize];
     let mut free = size;
     let mut examined = 0;
     let classes = classes(members.iter().map(|member| u64::from(member.weight)));
@@ -136,17 +155,11 @@ fn fill(members: &[Member], size: u64) -> (Box<[u32]>, u64) {
                 return (table.into_boxed_slice(), examined);
             }
             let Some(preferences) = preferences.get_mut(index as usize) else { continue };
-            // Terminates, because preference lists include every entry and one is free.
-            loop {
-                examined += 1;
-                match table.get_mut(preferences.next()) {
-                    Some(entry) if *entry == FREE => {
-                        *entry = index;
-                        break;
-                    }
-                    _ => {}
-                }
+            let (place, steps) = preferences.claim(&mut taken);
+            if let Some(entry) = table.get_mut(place) {
+                *entry = index;
             }
+            examined += steps;
             free -= 1;
         }
     }
@@ -220,5 +233,23 @@ mod tests {
             let expected = size as f64 * (size as f64).ln();
             assert!((examined as f64) < 3.0 * expected, "{examined} looks for {size} entries");
         }
+    }
+
+    /// Nodes of different releases must send a client to the same target.
+    #[test]
+    fn the_table_is_that_of_the_pseudocode_in_the_paper() {
+        let size = 2_039;
+        let members = sort_by_key(members(&[1; 7]));
+        let mut lists: Vec<_> = members.iter().map(|one| PreferenceList::new(one, size)).collect();
+
+        let mut expected = vec![FREE; size as usize];
+        for index in (0..7).cycle().take(size as usize) {
+            let list = &mut lists[index as usize];
+            while expected[list.next as usize] != FREE {
+                list.next = (list.next + list.skip) % size;
+            }
+            expected[list.next as usize] = index;
+        }
+        assert_eq!(*fill(&members, size).0, *expected);
     }
 }
