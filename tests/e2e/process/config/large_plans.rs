@@ -1,4 +1,4 @@
-//! Planning a large configuration leaves the control thread to probes and `/health`.
+//! Planning or changing a large configuration leaves the control thread to probes and `/health`.
 
 use std::fs;
 
@@ -38,4 +38,17 @@ fn a_plan_takes_little_of_its_time_on_the_control_thread() {
 
     assert!(plan.contains("s2000.test"), "{plan}");
     assert!(before.0 > 0.0 && of_control < of_all / 3.0, "{of_control} s of {of_all} s");
+}
+
+#[test]
+fn a_target_of_a_large_pool_is_drained_before_the_response() {
+    let targets = (1..=300).map(|port| format!("127.0.0.1:{port}"));
+    let proxy = start(targets.fold(Config::http(), |config, target| config.target(&*target)));
+    let path = |port| format!("/api/v1/pools/app/targets/127.0.0.1:{port}/drain");
+
+    let drained = proxy.admin.change("POST", &path(7), "");
+
+    assert!(String::from_utf8_lossy(&drained.body).contains("\"draining\""));
+    assert_eq!(proxy.admin.status().orders.len(), 1);
+    assert_eq!(proxy.admin.request("POST", &path(301), "").status, 404);
 }

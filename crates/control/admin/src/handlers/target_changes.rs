@@ -3,6 +3,8 @@
 //! A change is validated, then applied, and then, if requested, written to the file. If writing
 //! fails, the response reports that the change is in effect but not saved.
 
+use std::sync::Arc;
+
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::{Extension, Json};
@@ -12,6 +14,7 @@ use evenkeel_config::limits::{MAX_CONNECTIONS, MAX_PRIORITY};
 use evenkeel_types::{PoolName, Reason, TargetAddr, TargetName, Weight};
 use serde::Deserialize;
 
+use super::configuration::files::off_thread;
 use crate::app::{ApiResult, AppState, PeerInfo, SharedState};
 use crate::control::fleet::SharedEdit;
 use crate::control::{ApiRejection, SavedEdit};
@@ -20,6 +23,10 @@ use crate::extract::{
     EmptyBody, EmptyQuery, JsonObject, PathParams, QueryParams, address, bad_input, flag,
 };
 use crate::views::convert;
+
+/// A target of a larger pool is changed on another thread, since tables such as that of Maglev would
+/// delay probes while they are rebuilt.
+const MAX_TARGETS_IN_PLACE: usize = 256;
 
 /// Adds a target. It is used at once or, in a pool with probes, as soon as it is up.
 #[cfg_attr(test, utoipa::path(post, path = "/api/v1/pools/{pool}/targets", operation_id = "add_target", tag = "changes",
@@ -70,8 +77,8 @@ pub(crate) async fn edit(
     let address = app.target_address(Some(&pool), &target)?;
     let save = edit.save;
     let edit = validate_edit(&edit)?;
-    let result = app.edit(&pool, &address, edit, save).await;
-    app.record(&peer, "edit-target", &format!("{pool} {address}"), result)?;
+    let request = EditRequest { pool: pool.clone(), address: address.clone(), edit, save };
+    edit_and_record(&app, peer, "edit-target", request).await?;
     Ok((app.kept_change(&pool, &address, edit, save).await, app.target_view(&pool, &address)?))
 }
 
@@ -95,8 +102,8 @@ pub(crate) async fn drain(
 ) -> ApiResult<(Extension<Kept>, Json<Target>)> {
     let address = app.target_address(Some(&pool), &target)?;
     let edit = TargetEdit { admin_state: Some(AdminState::Draining), ..TargetEdit::default() };
-    let result = app.edit(&pool, &address, edit, false).await;
-    app.record(&peer, "drain-target", &format!("{pool} {address}"), result)?;
+    let request = EditRequest { pool: pool.clone(), address: address.clone(), edit, save: false };
+    edit_and_record(&app, peer, "drain-target", request).await?;
     Ok((app.kept_change(&pool, &address, edit, false).await, app.target_view(&pool, &address)?))
 }
 
@@ -160,7 +167,39 @@ pub(crate) async fn remove(
     Ok((StatusCode::NO_CONTENT, app.kept_edit(&pool, query.save), ()))
 }
 
+struct EditRequest {
+    pool: String,
+    address: TargetAddr,
+    edit: TargetEdit,
+    save: bool,
+}
+
+async fn edit_and_record(
+    app: &Arc<AppState>,
+    peer: PeerInfo,
+    what: &'static str,
+    EditRequest { pool, address, edit, save }: EditRequest,
+) -> ApiResult<()> {
+    let is_large = app.is_large(&pool);
+    let app = Arc::clone(app);
+    let work = async move {
+        let result = app.edit(&pool, &address, edit, save).await;
+        app.record(&peer, what, &format!("{pool} {address}"), result)
+    };
+    if !is_large {
+        return work.await;
+    }
+
+    // Another thread makes the change, so a caller that goes away must not prevent its record.
+    let finished = tokio::spawn(work).await;
+    finished.map_err(|_| ApiRejection::new(Reason::Internal, "an internal error; see the log"))?
+}
+
 impl AppState {
+    fn is_large(&self, pool: &str) -> bool {
+        self.pool(pool).is_ok_and(|pool| pool.targets.len() > MAX_TARGETS_IN_PLACE)
+    }
+
     async fn add(
         &self,
         peer: &PeerInfo,
@@ -219,7 +258,14 @@ impl AppState {
 
         let _alone = if is_state { None } else { Some(self.registry.lock_changes().await) };
         let name = self.editable_pool_name(pool, save)?;
-        self.registry.targets().edit(pool, address, edit)?;
+        let (registry, target) = (Arc::clone(&self.registry), address.clone());
+        let own_pool = name.clone();
+        let apply = move || Ok(registry.targets().edit(own_pool.as_str(), &target, edit)?);
+        if self.is_large(pool) {
+            off_thread(apply).await?
+        } else {
+            apply()?
+        }
 
         let save = save || (!is_state && self.is_deployed(pool));
         self.save(save, SavedEdit::Set { pool: name, address: address.clone(), edit }).await

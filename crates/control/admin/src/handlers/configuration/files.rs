@@ -159,7 +159,7 @@ impl AppState {
 }
 
 /// Parsing megabytes on the control thread would delay probes.
-pub(super) async fn off_thread<T: Send + 'static>(
+pub(crate) async fn off_thread<T: Send + 'static>(
     work: impl FnOnce() -> ApiResult<T> + Send + 'static,
 ) -> ApiResult<T> {
     let result = spawn_blocking(work).await;
