@@ -113,6 +113,12 @@ pub trait Source {
         (path.into(), self.key_file(path))
     }
 
+    /// A number that differs after any change of a [data file](Source::data_file); `None` if that
+    /// is not certain, or the file cannot be read.
+    fn data_file_version(&self, _path: &str) -> Option<u64> {
+        None
+    }
+
     /// The absolute paths of a folder in the configuration: as it is written, and without its links.
     fn real_folders(&self, path: &str) -> Vec<PathBuf> {
         vec![Path::new(".").join(path)]

@@ -21,13 +21,13 @@ use evenkeel_config::{
     Config, Extensions, Hints, InheritedFiles, Problems, ProcessStart, ServedFolder, Source, Table,
     load_shared, load_tree, load_with_hints,
 };
-use evenkeel_disk::{PrivatePath, mark_private};
+use evenkeel_disk::{PrivatePath, file_version, mark_private};
 use evenkeel_telemetry::humanize::cause;
 use evenkeel_tls::pem_text;
 use evenkeel_types::decode_text;
 
 use self::edited::EditedFile;
-use self::read::{ReadError, read_at_most, read_bytes, read_main};
+use self::read::{ReadError, open_regular, read_at_most, read_bytes, read_main};
 pub(crate) use self::read::{read_regular, require_regular};
 use super::program_extensions::program_extensions;
 use super::revisions::{Revision, ScriptFiles, script_files};
@@ -516,6 +516,12 @@ impl Source for FileSource {
         let path = self.folder.join(path);
         let content = read_bytes(&path, evenkeel_config::limits::MAX_DATA_BYTES);
         (path, content.map_err(|error| self.record(error)))
+    }
+
+    /// Opening the file checks its permissions, and makes a network file system ask its server.
+    fn data_file_version(&self, path: &str) -> Option<u64> {
+        let file = open_regular(&self.folder.join(path)).ok()?;
+        file_version(&file.metadata().ok()?)
     }
 
     fn real_folders(&self, path: &str) -> Vec<PathBuf> {

@@ -190,7 +190,7 @@ impl GeoFile {
                 Some(Self {
                     name,
                     path,
-                    content: Live::new(Some(database)),
+                    content: Live::new(Some(database.into())),
                     has_countries,
                     has_owners,
                 })

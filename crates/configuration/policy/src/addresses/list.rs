@@ -62,8 +62,8 @@ section! {
     pub max_stale: Duration = time(seconds(1), seconds(7 * 86_400), seconds(3_600));
 
     let () = check_source_keys(reader);
-    let is_running = running.iter().any(|own| Some(&own.name) == name.as_ref() && own.file == file && own.select == select);
-    let (path, content) = file.as_ref().map(|file| read_file(reader, file, &select, is_running)).unzip();
+    let running = running.iter().find(|own| Some(&own.name) == name.as_ref() && own.file == file && own.select == select);
+    let (path, content) = file.as_ref().map(|file| read_file(reader, file, &select, running.map(Arc::as_ref))).unzip();
     let is_plain = urls.iter().any(|url| url.tls.is_none());
     /// The table's name.
     pub name: ListName => name?;
@@ -205,17 +205,16 @@ fn check_source_keys(reader: &Reader<'_, ListKeys>) {
     }
 }
 
-/// `is_running`: the process has content for it, so a broken file must not block a reload.
+/// `running` is the same list in the running process. It has content, so a broken file must not
+/// block a reload.
 fn read_file(
     reader: &Reader<'_, ListKeys>,
     file: &str,
     labels: &[String],
-    is_running: bool,
-) -> (PathBuf, Option<AddressRanges>) {
-    let (path, bytes) = reader.cx.source().data_file(file);
-    let mut parsed = bytes.and_then(|bytes| {
-        ListCopy::parse(&bytes, labels).map(|copy| copy.ranges).map_err(|bad| bad.to_string())
-    });
+    running: Option<&AddressList>,
+) -> (PathBuf, Option<Arc<AddressRanges>>) {
+    let (path, mut parsed) = reuse_or_parse(reader.cx, file, labels, running);
+    let is_running = running.is_some();
     let position = reader.key_position(LIST.file);
 
     if let Ok(ranges) = &parsed
@@ -234,6 +233,29 @@ fn read_file(
         report(reader.cx, &position, message, is_running);
     }
     (path, parsed.ok())
+}
+
+/// Parsing a million networks takes much longer than the rest of a reload.
+fn reuse_or_parse(
+    cx: &ReadContext<'_>,
+    file: &str,
+    labels: &[String],
+    running: Option<&AddressList>,
+) -> (PathBuf, Result<Arc<AddressRanges>, String>) {
+    // The version comes first, so that a change during the read makes it outdated.
+    let version = cx.source().data_file_version(file);
+    if version.is_some()
+        && let Some(AddressList { path: Some(path), content, .. }) = running
+        && let Some(ranges) = content.shared()
+        && ranges.file_version == version
+    {
+        return (path.clone(), Ok(ranges));
+    }
+
+    let (path, bytes) = cx.source().data_file(file);
+    let copy =
+        bytes.and_then(|bytes| ListCopy::parse(&bytes, labels).map_err(|bad| bad.to_string()));
+    (path, copy.map(|copy| Arc::new(copy.ranges.with_file_version(version))))
 }
 
 pub(super) fn report(cx: &ReadContext<'_>, position: &Position, message: String, is_running: bool) {

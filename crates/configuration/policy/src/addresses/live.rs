@@ -22,8 +22,8 @@ struct Slot<T> {
 }
 
 impl<T> Live<T> {
-    pub(crate) fn new(content: Option<T>) -> Self {
-        let content = ArcSwapOption::from_pointee(content);
+    pub(crate) fn new(content: Option<Arc<T>>) -> Self {
+        let content = ArcSwapOption::new(content);
         Self {
             own: Arc::new(Slot { content, error: ArcSwapOption::empty() }),
             continued: OnceLock::new(),
@@ -34,6 +34,11 @@ impl<T> Live<T> {
     #[inline]
     pub fn with<R>(&self, read: impl FnOnce(&T) -> R) -> Option<R> {
         self.slot().content.load().as_deref().map(read)
+    }
+
+    /// The content, for a holder that outlasts its replacement.
+    pub fn shared(&self) -> Option<Arc<T>> {
+        self.slot().content.load_full()
     }
 
     /// Whether there is any content.

@@ -23,6 +23,8 @@ pub struct AddressRanges {
     first_skipped: Option<ListError>,
     /// For each URL, the shape of its last copy with entries.
     shapes: Vec<Option<ListShape>>,
+    /// The version of the file that has exactly these addresses.
+    pub(super) file_version: Option<u64>,
 }
 
 /// Why a text is no list. The message quotes nothing, since the file may be a secret that was named by
@@ -137,6 +139,12 @@ impl AddressRanges {
         Self { shapes, ..self }
     }
 
+    /// Remembers which version of its file was read, so that a reload need not parse it again.
+    #[must_use]
+    pub fn with_file_version(self, file_version: Option<u64>) -> Self {
+        Self { file_version, ..self }
+    }
+
     /// The shape that the URL with this index has after a new copy. An empty copy changes nothing.
     ///
     /// # Errors
@@ -168,6 +176,7 @@ impl AddressRanges {
         self.v4.extend(&other.v4);
         self.v6.extend(&other.v6);
         self.entries += other.entries;
+        self.file_version = None;
         self.merged()
     }
 

@@ -28,6 +28,8 @@ struct Version {
     bytes: Arc<Vec<u8>>,
     /// How many polls in a row have found a change; zero for a file that has come to rest.
     changes: u32,
+    /// See [`WatchedFile::version`].
+    number: Option<u64>,
 }
 
 /// A file with the two steps in which a list and a database differ.
@@ -49,7 +51,7 @@ pub(super) async fn follow_list(list: Arc<AddressList>, path: PathBuf) {
     let title = format!("list {}", list.name);
     let shared = Arc::clone(&list);
     let parse = move |version: Version| match version.changes {
-        0 => parse_list(&shared, &version.bytes).map(Some),
+        0 => parse_list(&shared, &version.bytes, version.number).map(Some),
         _ => Ok(parse_changing_list(&shared, &version)),
     };
 
@@ -125,7 +127,11 @@ impl Poller {
         let changes = std::mem::take(&mut self.changes).saturating_add(1);
 
         let Some(bytes) = read_changed(&mut self.file, MAX_DATA_BYTES + 1).await? else {
-            return Ok(earlier.map(|bytes| Version { bytes, changes: 0 }));
+            return Ok(earlier.map(|bytes| Version {
+                bytes,
+                changes: 0,
+                number: self.file.version(),
+            }));
         };
         if bytes.len() > MAX_DATA_BYTES {
             return Err("it is too large".to_owned().into());
@@ -134,19 +140,24 @@ impl Poller {
         let bytes = Arc::new(bytes);
         self.unconfirmed = Some(Arc::clone(&bytes));
         self.changes = changes;
-        Ok(earlier.is_some().then_some(Version { bytes, changes }))
+        Ok(earlier.is_some().then_some(Version { bytes, changes, number: None }))
     }
 }
 
-fn parse_list(list: &AddressList, bytes: &[u8]) -> Result<Update<AddressRanges>, DocumentError> {
-    let content = list.parse_copy(bytes).map_err(|error| error.to_string())?.ranges;
+fn parse_list(
+    list: &AddressList,
+    bytes: &[u8],
+    file_version: Option<u64>,
+) -> Result<Update<AddressRanges>, DocumentError> {
+    let copy = list.parse_copy(bytes).map_err(|error| error.to_string())?;
+    let content = copy.ranges.with_file_version(file_version);
     Ok(Update { skipped: content.skipped(), content })
 }
 
 /// `None` if the complete lines have no entry.
 fn parse_changing_list(list: &AddressList, version: &Version) -> Option<Update<AddressRanges>> {
     let end = version.bytes.iter().rposition(|byte| *byte == b'\n')?;
-    let update = parse_list(list, &version.bytes[..=end]).ok()?;
+    let update = parse_list(list, &version.bytes[..=end], None).ok()?;
     if update.content.entries() == 0 {
         return None;
     }

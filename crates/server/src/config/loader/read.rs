@@ -41,7 +41,7 @@ pub(super) fn read_bytes(path: &Path, max: usize) -> Result<Vec<u8>, ReadError> 
     read_bytes_at_most(open_regular(path)?, max)
 }
 
-fn open_regular(path: &Path) -> Result<File, ReadError> {
+pub(super) fn open_regular(path: &Path) -> Result<File, ReadError> {
     require_regular(path.metadata()?.file_type())?;
     let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
     require_regular(file.metadata()?.file_type())?;

@@ -1,7 +1,7 @@
 use std::fs::File;
 use std::os::unix::fs::symlink;
 
-use evenkeel_testkit::TempDir;
+use evenkeel_testkit::{TempDir, WAIT_TIMEOUT, wait_until};
 
 use super::*;
 
@@ -225,4 +225,29 @@ fn a_failed_read_is_classified_by_its_error_code() {
         files.record(io::Error::from_raw_os_error(code));
         assert_eq!([files.was_denied.get(), files.lacked_descriptors()], expected, "{code}");
     }
+}
+
+#[test]
+fn a_reload_parses_a_list_again_only_if_its_file_has_changed() {
+    let text = format!("{LISTENER}deny = 'list:a'\n[list.a]\nfile = 'a.txt'\n{POOL}");
+    let dir = folder(&[("evenkeel.toml", &text), ("a.txt", "10.0.0.1")]);
+    let (main, list) = (dir.path().join("evenkeel.toml"), dir.path().join("a.txt"));
+    let wait_for_version = || {
+        let has_version = || file_version(&list.metadata().unwrap()).is_some();
+        wait_until("the version of the list", WAIT_TIMEOUT, has_version);
+    };
+    let content = |config: &Config| config.lists[0].content.shared().unwrap();
+
+    wait_for_version();
+    let running = Arc::new(load_file(&main).unwrap().0);
+    let reloaded = || content(&reload_file(&main, &running).unwrap().config);
+    assert!(Arc::ptr_eq(&reloaded(), &content(&running)));
+
+    // The size and the time of modification stay the same.
+    let modified = list.metadata().unwrap().modified().unwrap();
+    std::fs::write(&list, "10.0.0.2").unwrap();
+    File::open(&list).unwrap().set_modified(modified).unwrap();
+    assert_eq!(reloaded().to_string(), "10.0.0.2/32\n");
+    wait_for_version();
+    assert_eq!(reloaded().to_string(), "10.0.0.2/32\n");
 }
