@@ -21,17 +21,18 @@ use evenkeel_net::SessionTickets;
 use evenkeel_peer_channel::{Peer, PeerChannel};
 use evenkeel_peer_sync::drift::DriftMonitor;
 use evenkeel_peer_sync::purge::CachePurger;
-use evenkeel_state::Registry;
+use evenkeel_state::{PreparedConfig, Registry};
 use evenkeel_telemetry::log::{Logs, OpenedLogs, inherit};
 use evenkeel_types::{BindAddr, ListenerName};
 use tokio::sync::Notify;
 use tracing::{debug, warn};
 
 use crate::config::file_state::FileState;
+use crate::config::file_watcher::run_in_background;
 use crate::config::loader::{LoadedFile, reload_file};
 use crate::config::mounts;
 use crate::config::reload_error::ReloadError;
-use crate::config::revisions::Revisions;
+use crate::config::revisions::{Revisions, printed};
 use crate::config::served_files::hide_own_files;
 use crate::lifecycle::{Lifecycle, Tasks};
 use crate::upgrade::control::client::OldProcesses;
@@ -291,20 +292,21 @@ impl Balancer {
 
         let logs =
             OpenedLogs::of(&effective_config(&self.registry.snapshot().config, &config)).await;
+        let prepared = self.prepare(&config).await;
         debug!("reload: opening new sockets");
-        let publish = |config| {
+        let publish = || {
             let before = Arc::clone(&self.registry.snapshot().base);
             let is_file = matches!(source, ConfigSource::File);
             let is_shared = matches!(source, ConfigSource::Fleet(_));
             self.file_state().is_withdrawn |= matches!(source, ConfigSource::Revision);
             let changes = match source {
                 ConfigSource::Revision | ConfigSource::Fleet(Deployments::Restore) => {
-                    self.registry.roll_back(config)
+                    self.registry.roll_back(prepared)
                 }
                 ConfigSource::Fleet(Deployments::Replace(pools)) => {
-                    self.registry.apply_deployed(config, pools)
+                    self.registry.apply_deployed(prepared, pools)
                 }
-                _ => self.registry.apply(config),
+                _ => self.registry.apply(prepared),
             };
             debug!(changes = changes.len(), "reload: snapshot published");
 
@@ -317,10 +319,39 @@ impl Balancer {
             }
             (before, changes)
         };
-        let (before, changes) = self.lifecycle()?.reload(config, Some(logs), publish).await?;
-        self.revisions().record(&before, &self.registry.snapshot().base, &changes);
+        let (before, changes) = self.lifecycle()?.reload(&config, Some(logs), publish).await?;
+        let is_recorded = self.revisions().record(&before, &changes);
         debug!("reload: workers updated");
+        if is_recorded {
+            self.print_revisions(before);
+        }
         Ok(changes)
+    }
+
+    /// With thousands of sites, this would delay probes and `/health`. Without a thread, the registry
+    /// does that work itself.
+    async fn prepare(&self, config: &Config) -> PreparedConfig {
+        let (copy, snapshot) = (config.clone(), self.registry.snapshot());
+        let prepared = run_in_background(move || PreparedConfig::new(copy, &snapshot)).await;
+        prepared.unwrap_or_else(|| config.clone().into())
+    }
+
+    /// Lets another thread print what only revisions still have, and free the `replaced`
+    /// configuration.
+    fn print_revisions(self: &Arc<Self>, replaced: Arc<Config>) {
+        let balancer = Arc::clone(self);
+        self.tasks.spawn_finite("revisions", async move {
+            let (earlier, count) = balancer.revisions().copy();
+            let running = Arc::clone(&balancer.registry.snapshot().base);
+            let print = move || {
+                drop(replaced);
+                printed(earlier, &running)
+            };
+            let Some(mut texts) = run_in_background(print).await else { return };
+
+            balancer.revisions().swap_printed(&mut texts, count);
+            run_in_background(move || drop(texts)).await;
+        });
     }
 
     pub(crate) fn revisions(&self) -> MutexGuard<'_, Revisions> {

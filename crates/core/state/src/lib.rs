@@ -153,7 +153,7 @@ pub use stats::route_stats::{RouteStats, shown_label};
 pub use stats::script_stats::{ScriptCounters, ScriptStats, SharedScriptCounters};
 pub use status::discovery_status::{DiscoveryState, DiscoveryStatus};
 pub use status::error_detail::ErrorDetail;
-pub use store::RegistryError;
+pub use store::{PreparedConfig, RegistryError};
 pub use tail::filter::{TailCandidate, TailFilter};
 pub use tail::record::TailRecord;
 pub use tail::text::RedactedText;

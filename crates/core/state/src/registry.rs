@@ -56,7 +56,8 @@ use crate::stats::process_stats::ProcessStats;
 use crate::stats::reached_limits::ReachedLimits;
 use crate::stats::script_stats::ScriptStats;
 use crate::store::{
-    ChangeOrigin, Command, CommandEffects, MemberStates, RegistryError, RoutingState,
+    ChangeOrigin, Command, CommandEffects, MemberStates, PreparedConfig, RegistryError,
+    RoutingState,
 };
 use crate::tail::RequestTail;
 
@@ -311,18 +312,25 @@ impl Registry {
 
     /// Applies a whole configuration in one swap, and returns what changed. Targets that stay keep
     /// their counters, health states and admin states.
-    pub fn apply(&self, config: Config) -> Vec<Change> {
-        self.apply_and_report(Command::Apply(Arc::new(config)))
+    pub fn apply(&self, config: impl Into<PreparedConfig>) -> Vec<Change> {
+        self.apply_and_report(config.into(), Command::Apply)
     }
 
     /// Like [`Registry::apply`] for an earlier configuration, which gets its deployed targets back.
-    pub fn roll_back(&self, config: Config) -> Vec<Change> {
-        self.apply_and_report(Command::RollBack(Arc::new(config)))
+    pub fn roll_back(&self, config: impl Into<PreparedConfig>) -> Vec<Change> {
+        self.apply_and_report(config.into(), Command::RollBack)
     }
 
     /// Like [`Registry::apply`], with these deployments in place of the present ones.
-    pub fn apply_deployed(&self, config: Config, pools: DeployedPools) -> Vec<Change> {
-        self.apply_and_report(Command::SetDeployed { config: Some(Arc::new(config)), pools })
+    pub fn apply_deployed(
+        &self,
+        config: impl Into<PreparedConfig>,
+        pools: DeployedPools,
+    ) -> Vec<Change> {
+        self.apply_and_report(config.into(), |config| Command::SetDeployed {
+            config: Some(config),
+            pools,
+        })
     }
 
     /// It follows the swap, so that no old target can respond for the new content version.
@@ -345,7 +353,14 @@ impl Registry {
         }
     }
 
-    fn apply_and_report(&self, command: Command<'_>) -> Vec<Change> {
+    fn apply_and_report(
+        &self,
+        prepared: PreparedConfig,
+        command: impl FnOnce(Arc<Config>) -> Command<'static>,
+    ) -> Vec<Change> {
+        self.lock().prepared = prepared.work;
+        let command = command(prepared.config);
+
         // Only commands about a single target can fail.
         let effects = self.change(command, ChangeOrigin::Operator).unwrap_or_default();
         let lines = effects.changes.iter().map(ToString::to_string).collect();

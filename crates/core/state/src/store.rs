@@ -26,6 +26,7 @@ mod inheritance;
 mod membership;
 mod orders;
 mod pool_admin_state;
+mod prepared;
 mod primary;
 mod publish_throttle;
 mod reuse;
@@ -33,6 +34,8 @@ mod sleep;
 
 pub(crate) use events::error_event;
 pub(crate) use inheritance::{MemberState, MemberStates};
+pub use prepared::PreparedConfig;
+pub(crate) use prepared::PreparedWork;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -240,6 +243,8 @@ pub(crate) struct RoutingState {
     stale: HashMap<Arc<str>, StaleAddresses>,
     /// The routes compiled last, by listener.
     compiled: HashMap<ListenerName, CompiledListener>,
+    /// What has been computed ahead for the next snapshot.
+    pub(crate) prepared: PreparedWork,
     compile_filters: FilterCompiler,
     key_sets: KeySets,
     bandwidth: crate::access::bandwidth::BandwidthLimits,
@@ -346,6 +351,7 @@ impl RoutingState {
             addresses: HashMap::new(),
             stale: HashMap::new(),
             compiled: HashMap::new(),
+            prepared: PreparedWork::default(),
             compile_filters,
             key_sets: KeySets::default(),
             bandwidth: crate::access::bandwidth::BandwidthLimits::default(),
@@ -494,7 +500,8 @@ impl RoutingState {
 
     fn replace_config(&mut self, config: &Config, now: Duration) -> Vec<Change> {
         let running = self.certificates.with_files(&self.base);
-        let changes = evenkeel_config::diff(&running, config);
+        let prepared = self.prepared.take_changes(&self.base, &running, config);
+        let changes = prepared.unwrap_or_else(|| evenkeel_config::diff(&running, config));
         self.apply(evenkeel_config::effective_config(&running, config), now);
         changes
     }

@@ -18,6 +18,8 @@ pub(crate) struct Revisions {
     /// The newest first.
     pub(crate) earlier: VecDeque<Revision>,
     pub(crate) unconfirmed: Option<UnconfirmedReload>,
+    /// How many have been recorded.
+    count: u64,
 }
 
 /// A configuration as it was when it was replaced, with all changes made at run time.
@@ -47,6 +49,12 @@ impl Revision {
     }
 }
 
+/// Prints the routes and pools of these revisions that `running` does not have.
+pub(crate) fn printed(mut revisions: VecDeque<Revision>, running: &Config) -> VecDeque<Revision> {
+    print_unshared(revisions.iter_mut().map(|revision| &mut revision.text).collect(), running);
+    revisions
+}
+
 pub(crate) fn script_files(config: &Config) -> ScriptFiles {
     let files = config.scripts.iter().flat_map(|script| script.code.program.files());
     files.map(|file| (file.path.clone(), file.text.clone())).collect()
@@ -65,10 +73,10 @@ pub(crate) struct UnconfirmedReload {
 
 impl Revisions {
     /// Keeps a configuration that was replaced, unless by an equal one: reloads that only reopen
-    /// logs must not push out the others.
-    pub(crate) fn record(&mut self, replaced: &Config, running: &Config, changes: &[Change]) {
+    /// logs must not push out the others. Returns whether it was kept.
+    pub(crate) fn record(&mut self, replaced: &Config, changes: &[Change]) -> bool {
         if changes.iter().all(Change::needs_restart) {
-            return;
+            return false;
         }
         let more = (changes.len() > MAX_CHANGE_LINES)
             .then(|| format!("and {} more", changes.len() - MAX_CHANGE_LINES));
@@ -76,17 +84,25 @@ impl Revisions {
             changes.iter().take(MAX_CHANGE_LINES).map(ToString::to_string).chain(more).collect();
         self.earlier.truncate(MAX_REVISIONS - 1);
         self.earlier.push_front(Revision { changes, ..Revision::of(replaced) });
-        let texts = self.earlier.iter_mut().map(|revision| &mut revision.text);
-        print_unshared(texts.collect(), running);
+        self.count += 1;
+        true
+    }
+
+    /// Copies of all revisions, and the number for [`Self::swap_printed`].
+    pub(crate) fn copy(&self) -> (VecDeque<Revision>, u64) {
+        (self.earlier.clone(), self.count)
+    }
+
+    /// Exchanges the revisions for their [`printed`] copies, unless another has been recorded since.
+    pub(crate) fn swap_printed(&mut self, copies: &mut VecDeque<Revision>, count: u64) {
+        if self.count == count {
+            std::mem::swap(&mut self.earlier, copies);
+        }
     }
 
     /// Copies of all revisions, with each route and pool printed once instead of once for each.
     pub(crate) fn printed(&self) -> Vec<Revision> {
-        let mut revisions = Vec::from(self.earlier.clone());
-
-        let texts = revisions.iter_mut().map(|revision| &mut revision.text);
-        print_unshared(texts.collect(), &Config::default());
-        revisions
+        printed(self.earlier.clone(), &Config::default()).into()
     }
 
     /// Stops the timer, if there is one, and returns the configuration that it would have brought

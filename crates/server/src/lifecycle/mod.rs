@@ -157,17 +157,17 @@ impl Lifecycle {
     /// Prepares every subsystem, calls `publish`, and commits. On failure, nothing has changed.
     pub(crate) async fn reload<T>(
         &self,
-        config: Config,
+        config: &Config,
         logs: Option<OpenedLogs>,
-        publish: impl FnOnce(Config) -> T,
+        publish: impl FnOnce() -> T,
     ) -> Result<T, ReloadError> {
         let mut subsystems = self.subsystems.lock().await;
         if self.tasks.is_stopping() {
             return Err(ReloadError::Draining);
         }
-        let to = Transition { config: &config, takes_over: false, logs };
+        let to = Transition { config, takes_over: false, logs };
         let prepared = prepare(&mut subsystems, to).await?;
-        let published = publish(config);
+        let published = publish();
         commit(prepared).await;
         Ok(published)
     }

@@ -29,8 +29,8 @@ impl Journal {
     }
 
     async fn reload(&self, lifecycle: &Lifecycle) -> Result<(), ReloadError> {
-        let publish = |_| self.calls.lock().unwrap().push("publish".to_owned());
-        lifecycle.reload(Config::default(), None, publish).await
+        let publish = || self.calls.lock().unwrap().push("publish".to_owned());
+        lifecycle.reload(&Config::default(), None, publish).await
     }
 }
 

@@ -11,7 +11,7 @@ use tracing::warn;
 
 use crate::balancer::Balancer;
 use crate::config::loader::reload_text;
-use crate::config::revisions::Revision;
+use crate::config::revisions::{Revision, printed};
 use crate::upgrade::preserved::PreservedState;
 
 /// Runs on another thread, because ten thousand routes or certificates take a while.
@@ -59,7 +59,9 @@ pub(crate) async fn apply(balancer: &Balancer, preserved: PreservedState) -> Vec
         let config = balancer.registry.snapshot().running_config();
         let running = Arc::clone(&config);
         if let Ok(Some(replaced)) = spawn_blocking(move || replaced(&text, file, &running)).await {
-            balancer.revisions().record(&replaced, &config, &diff(&replaced, &config));
+            let mut revisions = balancer.revisions();
+            revisions.record(&replaced, &diff(&replaced, &config));
+            revisions.earlier = printed(std::mem::take(&mut revisions.earlier), &config);
         }
     }
     if preserved.lookups.is_empty() {

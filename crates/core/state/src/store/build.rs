@@ -72,6 +72,7 @@ impl RoutingState {
         let endpoints = endpoint_pools(&pools);
         let endpoint_guards = self.endpoint_guards();
         let mut before = std::mem::take(&mut self.compiled);
+        let mut prepared = std::mem::take(&mut self.prepared);
         let mut listeners = HashMap::with_capacity(self.config.listeners.len());
         let mut certificates = self.certificates.listeners().iter().peekable();
         for config in &self.config.listeners {
@@ -82,7 +83,9 @@ impl RoutingState {
                 Some(old) if old.config == *config => {
                     CompiledListener { config: Arc::clone(config), ..old }
                 }
-                old => self.compile_listener(config, old.as_ref(), now),
+                old => {
+                    self.compile_listener(config, prepared.take_indexes(config), old.as_ref(), now)
+                }
             };
             self.compiled.insert(config.name.clone(), compiled.clone());
             let zones = (config.dns().zip(compiled.zones.clone()))

@@ -6,14 +6,14 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_config::{ClientKey, IdentityHeaders, Listener, Policies, RateLimit, Route};
+use evenkeel_config::{ClientKey, Listener, Policies, RateLimit, Route};
 use evenkeel_rate_limit::Quota;
 
-use super::reuse::{UnchangedRoutes, route_table};
+use super::prepared::RouteIndexes;
+use super::reuse::UnchangedRoutes;
 use super::{CompiledListener, RoutingState};
 use crate::access::limits::RateLimiter;
 use crate::select::dns_selection::DnsListenerState;
-use crate::snapshot::handshakes::HandshakeRoutes;
 use crate::snapshot::route_filters::{FilterInput, FilterScope, RouteFilters};
 use crate::stats::route_stats::RouteStats;
 
@@ -22,14 +22,17 @@ impl RoutingState {
     pub(super) fn compile_listener(
         &self,
         config: &Arc<Listener>,
+        prepared: Option<RouteIndexes>,
         old: Option<&CompiledListener>,
         now: Duration,
     ) -> CompiledListener {
+        let old_table = old.map(|old| (&*old.config, &old.table));
+        let RouteIndexes { table, handshakes, guards, next_routes, identity_headers } =
+            prepared.unwrap_or_else(|| RouteIndexes::new(config, old_table));
         let key_sets = &self.key_sets;
         let tokens =
             config.jwt().map(|jwt| key_sets.tokens(jwt, old.and_then(|old| old.tokens.as_ref())));
         let compile = |input: FilterInput<'_>| (self.compile_filters)(&input).map(Arc::new);
-        let identity_headers = IdentityHeaders::new(config.routes(), config.jwt(), config.pool());
         let input = FilterInput {
             identity_headers: &identity_headers.all,
             listener: config,
@@ -95,11 +98,11 @@ impl RoutingState {
                 };
                 RateLimiter::new(&limit, old.and_then(|old| old.offences.as_ref()), now)
             }),
-            handshakes: Arc::new(HandshakeRoutes::new(config)),
-            next_routes: Arc::new(evenkeel_config::NextRoutes::new(config.routes())),
-            guards: Arc::new(evenkeel_config::GuardTable::new(config.routes())),
-            table: route_table(config, old),
-            identity_headers: Arc::new(identity_headers),
+            handshakes,
+            next_routes,
+            guards,
+            table,
+            identity_headers,
             filters,
             default,
             unrouted,

@@ -36,14 +36,17 @@ impl<'o> UnchangedRoutes<'o> {
 }
 
 /// The table for a listener's routes: the old one, with the conditions that differ replaced.
-pub(super) fn route_table(config: &Listener, old: Option<&CompiledListener>) -> Arc<RouteTable> {
+pub(super) fn route_table(
+    config: &Listener,
+    old: Option<(&Listener, &Arc<RouteTable>)>,
+) -> Arc<RouteTable> {
     let conditions = || config.routes().iter().map(|route| &route.when);
     match old {
         None => Arc::new(RouteTable::build(conditions())),
-        Some(old) if old.config.routes().iter().map(|route| &route.when).eq(conditions()) => {
-            Arc::clone(&old.table)
+        Some((old, table)) if old.routes().iter().map(|route| &route.when).eq(conditions()) => {
+            Arc::clone(table)
         }
-        Some(old) => Arc::new(old.table.updated(conditions())),
+        Some((_, table)) => Arc::new(table.updated(conditions())),
     }
 }
 
