@@ -77,7 +77,7 @@ pub use json_budget::{JsonBudget, JsonTooLarge};
 pub use known_key::is_known_key;
 pub use load::{expands_all, load, load_shared, load_tree, load_with_hints, parse_tree};
 pub use placeholders::Placeholders;
-pub use print::{DeferredText, print_unshared, to_toml, to_tree};
+pub use print::{DeferredText, print_unshared, prints_alike, to_toml, to_tree};
 pub use restart::effective_config;
 pub use sections::pool::tls_files::last_authorities;
 pub use sections::public::*;

@@ -24,6 +24,22 @@ pub fn to_toml(config: &Config) -> String {
     out
 }
 
+/// Whether [`to_toml`] returns the same text for both. Routes and pools that are equal are not
+/// printed.
+pub fn prints_alike(one: &Config, other: &Config) -> bool {
+    let (one, other) = (parts(one), parts(other));
+    let is_alike = |pair| match pair {
+        (Part::Route(of_one, one), Part::Route(of_other, other))
+            if of_one == of_other && one == other =>
+        {
+            true
+        }
+        (Part::Pool(one), Part::Pool(other)) if one == other => true,
+        (one, other) => one.text() == other.text(),
+    };
+    one.len() == other.len() && one.into_iter().zip(other).all(is_alike)
+}
+
 /// The same keys as [`to_toml`], as a value tree.
 pub fn to_tree(config: &Config) -> tree::Table {
     let mut top = tree::Table::new();
@@ -136,6 +152,26 @@ mod tests {
 
     use super::*;
     use crate::{EmptySource, load};
+
+    #[test]
+    fn configurations_print_alike_only_if_their_texts_are_equal() {
+        let listener = "[listener.web]\nbind = ':80'\nprotocol = 'http'\n";
+        let site = "[site.'a.test']\nlistener = 'web'\ntargets = ['10.0.0.1:80']\n";
+        let additions = [
+            "",
+            "# A comment.",
+            "max_requests = 1",
+            "algorithm = 'maglev'",
+            "[pool.b]\ntargets = []",
+        ];
+        let read = |more| load(&format!("{listener}{site}{more}"), "", &EmptySource).unwrap();
+
+        for one in additions.map(read) {
+            for other in additions.map(read) {
+                assert_eq!(prints_alike(&one, &other), to_toml(&one) == to_toml(&other));
+            }
+        }
+    }
 
     proptest! {
         #[test]

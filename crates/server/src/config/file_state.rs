@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 
 use evenkeel_admin::FileStatus;
-use evenkeel_config::{Config, to_toml};
+use evenkeel_config::{Config, prints_alike};
 
 #[derive(Debug)]
 pub(crate) struct FileState {
@@ -47,7 +47,7 @@ impl FileState {
         let has_unsaved_changes = match &self.compared {
             Some((compared, differs)) if compared.ptr_eq(&current) => *differs,
             // As text, because a renewed certificate or secret is no change to the file.
-            _ => !Arc::ptr_eq(&self.saved, running) && to_toml(&self.saved) != to_toml(running),
+            _ => !Arc::ptr_eq(&self.saved, running) && !prints_alike(&self.saved, running),
         };
         self.compared = Some((current, has_unsaved_changes));
         FileStatus { rejection: self.rejection.clone(), has_unsaved_changes }
