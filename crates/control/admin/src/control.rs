@@ -51,7 +51,7 @@ pub trait ProcessControl: Send + Sync + 'static {
     fn revisions(&self) -> Vec<(SystemTime, Vec<String>)>;
 
     /// The configuration from `steps` revisions ago, as TOML.
-    fn revision_text(&self, steps: usize) -> Option<String>;
+    fn revision_text(&self, steps: usize) -> ControlFuture<'_, Option<String>>;
 
     /// Applies the configuration from `steps` revisions ago, or with `dry_run` only returns what
     /// that would change. The caller must hold the change lock.
@@ -81,7 +81,12 @@ pub trait ProcessControl: Send + Sync + 'static {
 
     /// The current configuration as TOML, with the credentials that it spells out, and its etag (letters, digits and `-`,
     /// without quotes).
-    fn config(&self) -> (String, String);
+    fn config(&self) -> ControlFuture<'_, (String, String)>;
+
+    /// Only that etag, which may be known without printing the configuration.
+    fn config_etag(&self) -> ControlFuture<'_, String> {
+        Box::pin(async { Ok(self.config().await?.1) })
+    }
 
     /// Writes a runtime change, which is already in effect, to the configuration file, keeping its
     /// comments.

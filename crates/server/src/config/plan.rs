@@ -19,36 +19,48 @@ pub(crate) async fn dry_run(
     config: &Config,
     hints: &Hints,
 ) -> Result<Plan, ApiRejection> {
-    balancer.check_fleet(config)?;
-    balancer.lifecycle()?.check(config).await?;
+    check(balancer, config).await?;
 
     // With thousands of sites this takes seconds, during which probes and `/health` must go on.
     let (now, config, hints) = (balancer.registry.snapshot(), config.clone(), hints.clone());
     let described = run_in_background(move || describe(&now, &config, &hints)).await;
-    let mut plan = described.ok_or_else(no_thread)??;
+    let mut plan = described.ok_or_else(no_thread)?;
 
     plan.warnings.splice(..0, mount_warnings(balancer).await);
     Ok(plan)
 }
 
-fn describe(now: &Snapshot, config: &Config, hints: &Hints) -> Result<Plan, ReloadError> {
-    let bad_already = unwritable(&now.config);
+/// Finds why applying a configuration would be rejected.
+pub(crate) async fn check(balancer: &Balancer, config: &Config) -> Result<(), ApiRejection> {
+    balancer.check_fleet(config)?;
+    balancer.lifecycle()?.check(config).await?;
+
+    let (now, config) = (balancer.registry.snapshot(), config.clone());
+    let checked = run_in_background(move || check_writable(&now.config, &config)).await;
+    Ok(checked.ok_or_else(no_thread)??)
+}
+
+fn check_writable(running: &Config, config: &Config) -> Result<(), ReloadError> {
+    let bad_already = unwritable(running);
     let mut rejected = unwritable(config);
     rejected.retain(|one| !bad_already.contains(one));
     if !rejected.is_empty() {
         let lines: Vec<_> = rejected.into_iter().map(|(_, message)| message).collect();
         return Err(ReloadError::File(lines.join("; ")));
     }
+    Ok(())
+}
 
+fn describe(now: &Snapshot, config: &Config, hints: &Hints) -> Plan {
     let running = now.running_config();
     let changes = evenkeel_config::diff(&running, config);
-    Ok(Plan {
+    Plan {
         summary: summary(&running, config, &changes),
         effects: effects(now, &now.with_deployed(config)),
         wider_access: wider_access(&now.base, config),
         warnings: warnings::of_plan(now, config),
         ..of_changes(&changes, hints)
-    })
+    }
 }
 
 pub(crate) async fn mount_warnings(balancer: &Balancer) -> Vec<String> {

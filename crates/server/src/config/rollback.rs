@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep_until};
 use crate::balancer::{Balancer, Reloaded};
 use crate::config::file_watcher::run_in_background;
 use crate::config::loader::load_revision;
-use crate::config::reload_error::ReloadError;
+use crate::config::reload_error::{ReloadError, no_thread};
 use crate::config::revisions::{Revision, UnconfirmedReload};
 
 /// The delay before retrying a failed rollback, for example if another program holds one of the
@@ -46,8 +46,13 @@ pub(crate) async fn earlier(balancer: &Balancer, steps: usize) -> Result<Config,
 }
 
 /// The text that [`earlier`] loads.
-pub(crate) fn earlier_text(balancer: &Balancer, steps: usize) -> Option<String> {
-    revision(balancer, steps).map(|kept| kept.text.to_toml())
+pub(crate) async fn earlier_text(
+    balancer: &Balancer,
+    steps: usize,
+) -> Result<Option<String>, ApiRejection> {
+    let Some(kept) = revision(balancer, steps) else { return Ok(None) };
+    let text = run_in_background(move || kept.text.to_toml()).await.ok_or_else(no_thread)?;
+    Ok(Some(text))
 }
 
 fn revision(balancer: &Balancer, steps: usize) -> Option<Revision> {

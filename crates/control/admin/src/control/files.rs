@@ -7,7 +7,7 @@ use evenkeel_admin_api::Plan;
 pub struct StoredFiles {
     /// The main file, and then the included ones.
     pub files: Vec<StoredFile>,
-    /// Whether a reload would find no problem in them.
+    /// Whether these texts have passed the checks of a reload.
     pub is_valid: bool,
 }
 
@@ -49,6 +49,7 @@ pub enum EditMode {
 pub struct BoundPlan {
     /// What changes, or would change.
     pub plan: Plan,
-    /// Covers the edit, the files that were read for the plan, and the running configuration.
+    /// Covers the edit, the files that were read for the plan, and the running configuration. It
+    /// is empty after a save that was bound to no plan.
     pub digest: String,
 }

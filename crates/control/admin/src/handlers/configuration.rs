@@ -43,7 +43,7 @@ pub(crate) async fn show(
     Extension(peer): Extension<PeerInfo>,
     QueryParams(query): QueryParams<ShowQuery>,
 ) -> ApiResult<(Headers<2>, String)> {
-    let (mut text, etag) = app.control.config();
+    let (mut text, etag) = app.control.config().await?;
     if query.credentials {
         peer.caller.check_credential_access(&*app.control).await?;
     } else {
@@ -95,7 +95,7 @@ pub(crate) async fn replace(
     TomlBody(text, _permit): TomlBody,
 ) -> ApiResult<(Headers<1>, Option<Extension<Kept>>, Json<Plan>)> {
     let _alone = if query.dry_run { None } else { Some(app.registry.lock_changes().await) };
-    let (current, etag) = app.control.config();
+    let (current, etag) = app.control.config().await?;
     let if_match = if_match(&headers, etag)?;
     let placeholders = app.placeholders.clone();
     let text = edit_text(move || Some(placeholders.restore(text, &current))).await?;
@@ -108,7 +108,7 @@ pub(crate) async fn replace(
     }
     let plan = result?;
     let kept = (!query.dry_run).then(|| Kept::of_edit(plan.fleet_revision.is_some()));
-    Ok(([etag_header(&app.control.config().1)], kept, Json(plan)))
+    Ok(([etag_header(&app.control.config_etag().await?)], kept, Json(plan)))
 }
 
 /// How long a configuration may wait for its confirmation.

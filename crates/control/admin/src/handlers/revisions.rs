@@ -10,7 +10,7 @@ use evenkeel_types::Reason;
 use serde::Deserialize;
 
 use super::configuration::{Headers, etag_header, if_match};
-use crate::app::{ApiResult, PeerInfo, SharedState};
+use crate::app::{ApiResult, AppState, PeerInfo, SharedState};
 use crate::control::ApiRejection;
 use crate::durability::Kept;
 use crate::extract::{EmptyBody, EmptyQuery, QueryParams, flag};
@@ -64,12 +64,7 @@ pub(crate) async fn rollback(
     let fleet = app.writable_fleet();
     let _alone = if fleet.is_none() { Some(app.registry.lock_changes().await) } else { None };
 
-    // New comments in a shared configuration make a revision too.
-    let etag = || match fleet {
-        Some(fleet) => format!("{}-{}", app.control.config().1, fleet.status().revision),
-        None => app.control.config().1,
-    };
-    let current = etag();
+    let current = revision_etag(&app).await?;
     let steps = query.steps.map_or(1, NonZeroUsize::get);
     let result = if if_match(&headers, current.clone())?.is_some_and(|etag| etag != current) {
         Err(ApiRejection::new(
@@ -82,7 +77,7 @@ pub(crate) async fn rollback(
             fleet.rollback(steps, query.dry_run).await
         };
         rollback.await
-    } else if let Some(text) = app.control.revision_text(steps)
+    } else if let Some(text) = app.control.revision_text(steps).await?
         && let Err(rejection) = app.check_config_rights(&peer, &text).await
     {
         Err(rejection)
@@ -93,7 +88,17 @@ pub(crate) async fn rollback(
         app.record_plan(&peer, "rollback", &result);
     }
     let kept = (!query.dry_run).then(|| Kept::of_edit(fleet.is_some()));
-    result.map(|plan| ([etag_header(&etag())], kept, Json(plan)))
+    let plan = result?;
+    Ok(([etag_header(&revision_etag(&app).await?)], kept, Json(plan)))
+}
+
+/// New comments in a shared configuration make a revision too.
+async fn revision_etag(app: &AppState) -> ApiResult<String> {
+    let etag = app.control.config_etag().await?;
+    Ok(match app.writable_fleet() {
+        Some(fleet) => format!("{etag}-{}", fleet.status().revision),
+        None => etag,
+    })
 }
 
 /// Keeps a configuration that was reloaded with `confirm`.

@@ -137,8 +137,9 @@ impl ProcessControl for FakeProcess {
         vec![(SystemTime::UNIX_EPOCH, vec!["pool old: removed".to_owned()])]
     }
 
-    fn revision_text(&self, _steps: usize) -> Option<String> {
-        Some(CONFIG.to_owned())
+    fn revision_text(&self, _steps: usize) -> ControlFuture<'_, Option<String>> {
+        let text = Some(CONFIG.to_owned());
+        Box::pin(async { Ok(text) })
     }
 
     fn rollback(&self, _steps: usize, dry_run: bool) -> ControlFuture<'_, Plan> {
@@ -156,7 +157,9 @@ impl ProcessControl for FakeProcess {
         dry_run: bool,
     ) -> ControlFuture<'_, Plan> {
         Box::pin(async move {
-            if if_match.is_some_and(|etag| etag != self.config().1) {
+            if if_match
+                .is_some_and(|etag| etag != format!("g{}", self.registry.snapshot().generation))
+            {
                 return Err(ApiRejection::new(
                     Reason::Conflict,
                     "the configuration changed since it was read",
@@ -175,7 +178,7 @@ impl ProcessControl for FakeProcess {
             let RouteLocator { listener, route } = &place;
             let rejected =
                 |error: EditError| ApiRejection::new(Reason::NotFound, error.to_string());
-            let text = self.config().0;
+            let text = self.config().await?.0;
             let config = Arc::clone(&self.registry.snapshot().config);
             let at =
                 edit::find_route(&config, listener, route).map_err(rejected)?.map(|(at, _)| at);
@@ -193,9 +196,10 @@ impl ProcessControl for FakeProcess {
         Vec::new()
     }
 
-    fn config(&self) -> (String, String) {
+    fn config(&self) -> ControlFuture<'_, (String, String)> {
         let snapshot = self.registry.snapshot();
-        (evenkeel_config::to_toml(&snapshot.config), format!("g{}", snapshot.generation))
+        let text = evenkeel_config::to_toml(&snapshot.config);
+        Box::pin(async move { Ok((text, format!("g{}", snapshot.generation))) })
     }
 
     fn save(&self, edit: SavedEdit) -> ControlFuture<'_, ()> {

@@ -4,8 +4,8 @@ mod files;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Weak};
 use std::time::SystemTime;
 
 use evenkeel_admin::{
@@ -26,6 +26,7 @@ use evenkeel_history::History;
 use evenkeel_peer_sync::purge::PurgeOutcome;
 use evenkeel_state::{PoolEdit, Snapshot};
 use evenkeel_types::{Reason, TargetAddr};
+use parking_lot::Mutex;
 
 use crate::balancer::{Balancer, Reloaded};
 use crate::config::edit_route::{self, EditedConfig};
@@ -47,6 +48,8 @@ pub(super) struct BalancerControl {
     pub(super) deployer: Arc<Deployer>,
     pub(super) fleet: Option<Arc<Node>>,
     pub(super) orders: Arc<OrderStore>,
+    /// The configuration that was printed last, and its etag.
+    pub(super) last_etag: Arc<Mutex<(Weak<Config>, String)>>,
 }
 
 impl BalancerControl {
@@ -78,6 +81,28 @@ impl BalancerControl {
             compared.into_iter().map(|(node, targets)| OtherNode { node: Some(node), targets });
         let unknown = has_unknown.then(|| OtherNode { node: None, targets: old.to_vec() });
         known.chain(unknown).filter(|other| !other.targets.is_empty()).collect()
+    }
+
+    /// The text of a configuration, and its etag. With thousands of sites, printing would delay probes.
+    async fn print(&self, config: &Arc<Config>) -> Result<(String, String), ApiRejection> {
+        let printed = Arc::clone(config);
+        let print = move || {
+            let text = evenkeel_config::to_toml(&printed);
+            let etag = format!("{:016x}", evenkeel_balance::hash_bytes(text.as_bytes()));
+            (text, etag)
+        };
+        let (text, etag) = run_in_background(print).await.ok_or_else(no_thread)?;
+
+        *self.last_etag.lock() = (Arc::downgrade(config), etag.clone());
+        Ok((text, etag))
+    }
+
+    async fn etag_of(&self, config: &Arc<Config>) -> Result<String, ApiRejection> {
+        let (printed, etag) = self.last_etag.lock().clone();
+        if printed.ptr_eq(&Arc::downgrade(config)) {
+            return Ok(etag);
+        }
+        Ok(self.print(config).await?.1)
     }
 
     /// What applying a configuration has changed.
@@ -145,8 +170,8 @@ impl ProcessControl for BalancerControl {
             .collect()
     }
 
-    fn revision_text(&self, steps: usize) -> Option<String> {
-        rollback::earlier_text(&self.balancer, steps)
+    fn revision_text(&self, steps: usize) -> ControlFuture<'_, Option<String>> {
+        Box::pin(rollback::earlier_text(&self.balancer, steps))
     }
 
     fn rollback(&self, steps: usize, dry_run: bool) -> ControlFuture<'_, Plan> {
@@ -187,7 +212,9 @@ impl ProcessControl for BalancerControl {
         dry_run: bool,
     ) -> ControlFuture<'_, Plan> {
         Box::pin(async move {
-            if if_match.is_some_and(|etag| etag != self.config().1) {
+            if let Some(etag) = if_match
+                && etag != self.config_etag().await?
+            {
                 let message = "the configuration has changed since it was read; read it again";
                 return Err(ApiRejection::new(Reason::Conflict, message));
             }
@@ -242,10 +269,12 @@ impl ProcessControl for BalancerControl {
         })
     }
 
-    fn config(&self) -> (String, String) {
-        let text = evenkeel_config::to_toml(&self.balancer.registry.snapshot().base);
-        let etag = format!("{:016x}", evenkeel_balance::hash_bytes(text.as_bytes()));
-        (text, etag)
+    fn config(&self) -> ControlFuture<'_, (String, String)> {
+        Box::pin(async { self.print(&self.balancer.registry.snapshot().base).await })
+    }
+
+    fn config_etag(&self) -> ControlFuture<'_, String> {
+        Box::pin(async { self.etag_of(&self.balancer.registry.snapshot().base).await })
     }
 
     fn save(&self, edit: SavedEdit) -> ControlFuture<'_, ()> {
@@ -292,7 +321,7 @@ impl ProcessControl for BalancerControl {
     fn edit_file(&self, edit: FileEdit, mode: EditMode) -> ControlFuture<'_, BoundPlan> {
         Box::pin(async move {
             let EditMode::Save(digest) = mode else {
-                return self.plan_file_edit(&edit).await.map(|(plan, _)| plan);
+                return self.plan_file_edit(&edit).await;
             };
 
             // In a task, so that a caller that goes away cannot leave the file written but not applied.

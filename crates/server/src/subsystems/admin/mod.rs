@@ -79,6 +79,7 @@ impl Subsystem for Admin {
             access.set_read_token(read_token);
             tasks.spawn("admin token", follow_token(Arc::clone(&registry), access.clone()));
             let control = Arc::new(BalancerControl {
+                last_etag: Arc::default(),
                 balancer: Arc::clone(balancer),
                 deployer: Arc::clone(&self.deployer),
                 fleet: self.fleet.clone(),

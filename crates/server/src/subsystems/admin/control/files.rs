@@ -5,7 +5,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};
 
 use evenkeel_admin::{ApiRejection, BoundPlan, FileEdit, StoredFiles};
-use evenkeel_config::{Config, Hints, certificate_errors, to_toml};
+use evenkeel_config::{Config, Hints, certificate_errors, diff};
+use evenkeel_state::Snapshot;
 use evenkeel_types::Reason;
 
 use super::{BalancerControl, new_program, program_not_allowed};
@@ -23,6 +24,16 @@ const OUTDATED_PLAN: &str = "the configuration has changed since the plan was ma
 /// A digest covers files with secrets. With a random key, it does not help to guess them.
 static DIGEST_KEY: LazyLock<RandomState> = LazyLock::new(RandomState::new);
 
+/// The configuration that the files would have after an edit.
+struct EditedConfig {
+    config: Config,
+    hints: Hints,
+    /// What was running when the files were read.
+    before: Arc<Snapshot>,
+    /// Covers the edit, the deployments and the files that were read.
+    files_digest: u64,
+}
+
 impl BalancerControl {
     pub(super) async fn read_files(&self) -> Result<StoredFiles, ApiRejection> {
         let main = self.main_file()?;
@@ -32,44 +43,51 @@ impl BalancerControl {
         read.ok_or_else(no_thread)?.map_err(|error| ReloadError::File(error.to_string()).into())
     }
 
-    /// Checks the edit, and returns what it would change, with the resulting configuration.
-    pub(super) async fn plan_file_edit(
-        &self,
-        edit: &FileEdit,
-    ) -> Result<(BoundPlan, (Config, Hints)), ApiRejection> {
+    /// Checks the edit, and returns what it would change.
+    pub(super) async fn plan_file_edit(&self, edit: &FileEdit) -> Result<BoundPlan, ApiRejection> {
+        let edited = self.load_file_edit(edit).await?;
+        let mut plan = plan::dry_run(&self.balancer, &edited.config, &edited.hints).await?;
+        plan.warnings.extend(self.unsaved_warning());
+
+        Ok(BoundPlan { plan, digest: self.digest(&edited).await? })
+    }
+
+    async fn load_file_edit(&self, edit: &FileEdit) -> Result<EditedConfig, ApiRejection> {
         let main = self.main_file()?;
         let snapshot = self.balancer.registry.snapshot();
-        let running = snapshot.running_config();
 
         let mut digest = DIGEST_KEY.build_hasher();
         (&edit.after, format!("{:?}", snapshot.deployed)).hash(&mut digest);
 
         let edit = edit.clone();
-        let load = move || -> Result<_, ApiRejection> {
+        let load = move || {
             if !files::is_unchanged(&main, &edit) {
                 let message = format!("{} has changed since it was read; read it again", edit.name);
                 return Err(ApiRejection::new(Reason::Conflict, message));
             }
             let edited = EditedFile::new(&files::path_of(&main, &edit.name), edit.after);
-            let loaded = edited.load(&main, &running, &mut digest).map_err(ReloadError::from)?;
-            to_toml(&running).hash(&mut digest);
-            Ok((loaded, digest))
+            let loaded = edited.load(&main, &snapshot.running_config(), &mut digest);
+            let (config, hints) = loaded.map_err(ReloadError::from)?;
+
+            if let Some(program) = new_program(&snapshot.base, &config) {
+                let message = format!("{}, not through the API", program_not_allowed(program));
+                return Err(ApiRejection::new(Reason::BadConfig, message));
+            }
+            Ok(EditedConfig { config, hints, before: snapshot, files_digest: digest.finish() })
         };
-        let ((config, hints), mut digest) =
-            run_in_background(load).await.ok_or_else(no_thread)??;
+        run_in_background(load).await.ok_or_else(no_thread)?
+    }
 
-        if let Some(program) = new_program(&snapshot.base, &config) {
-            let message = format!("{}, not through the API", program_not_allowed(program));
-            return Err(ApiRejection::new(Reason::BadConfig, message));
-        }
-
-        let mut plan = plan::dry_run(&self.balancer, &config, &hints).await?;
-        plan.warnings.extend(self.unsaved_warning());
+    /// See [`BoundPlan::digest`].
+    async fn digest(&self, edited: &EditedConfig) -> Result<String, ApiRejection> {
+        let etag = self.etag_of(&edited.before.base).await?;
+        let running = edited.before.running_config();
+        let config = edited.config.clone();
 
         // A file may have changed between its loading and its digest.
-        plan.changes.hash(&mut digest);
-        let digest = format!("{:016x}", digest.finish());
-        Ok((BoundPlan { plan, digest }, (config, hints)))
+        let changes = move || diff(&running, &config).iter().map(ToString::to_string).collect();
+        let changes: Vec<String> = run_in_background(changes).await.ok_or_else(no_thread)?;
+        Ok(format!("{:016x}", DIGEST_KEY.hash_one((edited.files_digest, etag, changes))))
     }
 
     /// Writes the file, and applies the planned configuration. If that is rejected, the file gets its old text back.
@@ -79,10 +97,14 @@ impl BalancerControl {
         shown_digest: Option<String>,
     ) -> Result<BoundPlan, ApiRejection> {
         let alone = self.balancer.registry.lock_changes().await;
-        let (BoundPlan { digest, .. }, planned) = self.plan_file_edit(&edit).await?;
-        if shown_digest.is_some_and(|shown| shown != digest) {
+        let edited = self.load_file_edit(&edit).await?;
+        plan::check(&self.balancer, &edited.config).await?;
+        if let Some(shown) = &shown_digest
+            && *shown != self.digest(&edited).await?
+        {
             return Err(ApiRejection::new(Reason::Conflict, OUTDATED_PLAN));
         }
+        let planned = (edited.config, edited.hints);
         let unsaved_warning = self.unsaved_warning();
 
         let undo = FileEdit {
@@ -110,7 +132,7 @@ impl BalancerControl {
         let config = Arc::clone(&self.balancer.registry.snapshot().config);
         plan.certificate_errors = certificate_errors(&config, &hints);
         plan.warnings.extend(unsaved_warning);
-        Ok(BoundPlan { plan, digest })
+        Ok(BoundPlan { plan, digest: shown_digest.unwrap_or_default() })
     }
 
     async fn write_file(&self, edit: FileEdit) -> Result<(), ApiRejection> {
