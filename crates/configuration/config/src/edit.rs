@@ -1,5 +1,6 @@
 //! Changes of targets and routes at run time. `evenkeel-config-tools` writes them back to a file.
 
+mod excerpt;
 mod location;
 mod patch;
 mod routes;
@@ -18,6 +19,7 @@ use evenkeel_schema::entries::value_text;
 use evenkeel_schema::values::address;
 use evenkeel_schema::values::variables::expand;
 
+pub use excerpt::Excerpt;
 pub use location::{ListenerTable, SiteTable};
 pub use patch::{EmptiedTable, apply_patch};
 pub(crate) use routes::typed_word;

@@ -11,6 +11,9 @@
 //! Does not know: files, the environment, the clock, sockets or tokio. Included files and secrets
 //! come from the [`Source`] that the caller supplies.
 
+// `section!` recurses once for each line of the top-level table.
+#![recursion_limit = "256"]
+
 mod certificate_expiry;
 mod certificates;
 pub mod contribution;
@@ -25,6 +28,7 @@ mod inherited_files;
 mod json_budget;
 mod known_key;
 mod load;
+mod loaded_files;
 mod placeholders;
 mod print;
 pub mod privileged;
@@ -76,6 +80,7 @@ pub use inherited_files::{InheritedFile, InheritedFiles};
 pub use json_budget::{JsonBudget, JsonTooLarge};
 pub use known_key::is_known_key;
 pub use load::{expands_all, load, load_shared, load_tree, load_with_hints, parse_tree};
+pub use loaded_files::LoadedFiles;
 pub use placeholders::Placeholders;
 pub use print::{DeferredText, print_unshared, prints_alike, to_toml, to_tree};
 pub use restart::effective_config;

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use crate::sections::top_level;
 use crate::sections::top_level::{TOP, TopKeys};
-use crate::{Config, Fleet, FleetTexts, OwnFiles, SHARED_ORIGIN};
+use crate::{Config, Fleet, FleetTexts, LoadedFiles, OwnFiles, SHARED_ORIGIN};
 pub use environment::expands_all;
 use evenkeel_schema::diagnostics::problem::{Hints, Position, Problems, locate, locate_in_tree};
 use evenkeel_schema::limits::{
@@ -71,7 +71,8 @@ pub fn load_shared(
 
     let loaded = load_texts(text, origin, &mut included, Some(known), source);
     let texts = FleetTexts { own: Some(Arc::clone(own)), shared: shared.cloned() };
-    Some(loaded.map(|(config, hints)| (Config { texts, ..config }, hints)))
+    let loaded_files = Arc::clone(&node.loaded_files);
+    Some(loaded.map(|(config, hints)| (Config { texts, loaded_files, ..config }, hints)))
 }
 
 /// The included files are known, and are not read.
@@ -208,7 +209,14 @@ fn load_into(
 
     let problems = cx.count();
     check_shared(&files);
-    if cx.count() == problems { top_level::read(cx, &files) } else { None }
+    if cx.count() != problems {
+        return None;
+    }
+
+    let entries = files[0].1.get(TOP.include.name()).into_iter();
+    let patterns = entries.flat_map(|value| value.data.strings()).map(str::to_owned).collect();
+    let loaded_files = Arc::new(LoadedFiles::new(text, patterns, included));
+    top_level::read(cx, &files).map(|config| Config { loaded_files, ..config })
 }
 
 /// The name and text of each included file, without duplicates.

@@ -11,6 +11,7 @@ use crate::sections::top_level::{TOP, TopKeys};
 use crate::{Config, parse_tree, to_tree};
 use evenkeel_policy::route_keys;
 use evenkeel_schema::definition::{Section, Table as _, ValueKind};
+use evenkeel_schema::read::TableKey;
 use evenkeel_schema::tree::{Data, Table};
 use evenkeel_schema::values::secret::SECRET_TABLE;
 use evenkeel_schema::values::variables::references;
@@ -37,10 +38,13 @@ pub fn key_in_part(text: &str, running: &Config) -> Option<String> {
 /// The first such key of a file that has had the text `before`. Any change outside of sites,
 /// listeners and pools counts too, because a file decides how the next process starts.
 pub fn key_in_file(text: &str, before: &str) -> Option<String> {
-    let tables = [parse_tree(text, "").ok()?, parse_tree(before, "").unwrap_or_default()];
+    let routing = [TOP.site.name(), TOP.listener.name(), TOP.pool.name()];
+    let mut tables = [parse_tree(text, "").ok()?, parse_tree(before, "").unwrap_or_default()];
+    for kind in routing {
+        remove_unchanged(&mut tables, kind);
+    }
     let [new, known] = tables.each_ref().map(|table| settings(table, TopKeys::SECTION));
 
-    let routing = [TOP.site.name(), TOP.listener.name(), TOP.pool.name()];
     let [new_others, known_others] = [&new, &known].map(|all| {
         all.iter().filter(|one| !routing.contains(&one.path[0])).collect::<HashSet<_>>()
     });
@@ -54,6 +58,27 @@ pub fn key_in_route(keys: &RouteKeys, before: &RouteKeys) -> Option<String> {
     let [new, known] =
         tables.each_ref().map(|table| settings(table, route_keys::RouteKeys::SECTION));
     first_new(&new, &known)
+}
+
+/// Removes the named tables of one kind that both files have alike. They have no new setting, and
+/// thousands of them would take long to compare.
+fn remove_unchanged([new, known]: &mut [Table; 2], kind: &str) {
+    let (Some(new), Some(known)) = (named_tables(new, kind), named_tables(known, kind)) else {
+        return;
+    };
+
+    let key =
+        |table: &Table, name: &str| Some(TableKey::new("", table.get(name)?.data.as_table()?));
+    let is_changed = |name: &str| key(new, name).is_none_or(|own| Some(own) != key(known, name));
+    let changed = Table::new().with_members(new, is_changed);
+
+    *known = Table::new().with_members(known, |name| changed.contains_key(name));
+    *new = changed;
+}
+
+fn named_tables<'t>(file: &'t mut Table, kind: &str) -> Option<&'t mut Table> {
+    file.get(kind)?.data.as_table()?;
+    Some(file.table_mut(kind))
 }
 
 /// A single value, or with `None`, the presence of a table.
@@ -207,6 +232,7 @@ mod tests {
             ("files.root = 'www'", "targets = ['10.0.0.1:80']", None),
             ("'www'", "'/etc'", Some("site.a.files.root")),
             ("[site.a]", "[site.b]", Some("site.b.files.root")),
+            ("[site.a]", "[site.b]\nfiles.root = 'www'\n[site.a]", Some("site.b.files.root")),
             ("include = 'a/*'", "", Some("include")),
             ("'1s'", "'2s'", Some("grace")),
         ] {

@@ -135,6 +135,7 @@ fn value_of(json: &Json) -> Option<Value> {
 
 #[cfg(test)]
 mod tests {
+    use evenkeel_config::edit::Excerpt;
     use serde_json::json;
 
     use super::*;
@@ -225,5 +226,36 @@ targets = ["127.0.0.1:1"]
         assert!(added.starts_with(&format!("{FILE}\n[site.\"http://a.test\"]\nrespond.body = ")));
         assert!(editor::read(&added, &["admin".into()]).unwrap().is_none());
         assert_eq!(remove_site(&added, "http://a.test").unwrap(), FILE);
+    }
+
+    #[test]
+    fn an_edit_of_an_excerpt_has_the_result_of_an_edit_of_the_file() {
+        let site = |host| {
+            format!(
+                "\n# About {host}.\n[site.'{host}']\nallow = [\n  '::1', # own\n]\n\n\
+                 [[site.'{host}'.route]]\nwhen.path = '/a'\n# The end of {host}.\n"
+            )
+        };
+        let hosts = ["a.test", "b.test", "c.test"];
+        let file = format!("grace = '1s'\n{}", hosts.map(site).concat());
+        let patch = serde_json::json!({"allow": null, "cache": {"ttl": "1m"}, "route": [{}, {}]});
+        let patch = patch.as_object().unwrap();
+
+        for file in [file.clone(), file.replace('\n', "\r\n"), file.trim_end().to_owned()] {
+            let assert_same =
+                |excerpt: &Excerpt, edit: &dyn Fn(&str) -> Result<String, EditError>| {
+                    let edited = edit(excerpt.text(&file)).unwrap();
+                    assert_eq!(excerpt.replace(&file, &edited), edit(&file).unwrap());
+                };
+
+            for host in hosts {
+                let (excerpt, _) = Excerpt::of_site(&file, host).unwrap();
+                assert_same(&excerpt, &|text| {
+                    patch_site(text, host, patch, Surroundings::default())
+                });
+                assert_same(&excerpt, &|text| remove_site(text, host));
+            }
+            assert_same(&Excerpt::of_end(&file), &|text| add_site(text, "d.test", patch));
+        }
     }
 }

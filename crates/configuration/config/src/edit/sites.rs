@@ -31,6 +31,12 @@ impl WrittenSite {
 
     /// The site of a file with this header.
     pub fn by_header(text: &str, header: &str) -> Option<Self> {
+        // Parsing takes long, and a key is in the text as it is unless it has an escape.
+        let has_escape = || ["\\u", "\\U", "\\x"].iter().any(|escape| text.contains(escape));
+        if is_site_header(header) && !text.contains(header) && !has_escape() {
+            return None;
+        }
+
         let file: DocumentMut = text.parse().ok()?;
         let Json::Object(keys) = json_of(file.get(TOP.site.name())?.get(header)?) else {
             return None;
@@ -97,12 +103,14 @@ pub fn listener_keys(listener: &Listener) -> Vec<&'static str> {
 /// is the last file that has sites, or else the main file.
 pub fn file_for_site(files: &[(&str, &str)], header: &str) -> Option<String> {
     let (main_name, main_text) = *files.first()?;
-    let has_sites =
-        |text: &str| Table::parse(text).is_ok_and(|file| file.contains_key(TOP.site.name()));
-    let with_sites: Vec<_> =
-        files.iter().filter(|(_, text)| has_sites(text)).map(|(name, _)| *name).collect();
-
     let main = Table::parse(main_text).unwrap_or_default();
+    let has_sites = |(name, text): &&(&str, &str)| {
+        if *name == main_name {
+            return main.contains_key(TOP.site.name());
+        }
+        Table::parse(text).is_ok_and(|file| file.contains_key(TOP.site.name()))
+    };
+
     let patterns = main.get(TOP.include.name()).into_iter().flat_map(|value| value.data.strings());
     for pattern in patterns {
         let Some((start, end)) = pattern.trim_start_matches("./").split_once('*') else { continue };
@@ -110,15 +118,18 @@ pub fn file_for_site(files: &[(&str, &str)], header: &str) -> Option<String> {
             continue;
         }
 
-        let is_match =
-            |name: &&str| *name != main_name && name.starts_with(start) && name.ends_with(end);
+        let is_match = |(name, _): &&(&str, &str)| {
+            *name != main_name && name.starts_with(start) && name.ends_with(end)
+        };
         let last_folder = start.trim_end_matches('/').rsplit('/').next().unwrap_or_default();
-        if last_folder.contains("site") || with_sites.iter().any(is_match) {
+        if last_folder.contains("site")
+            || files.iter().filter(is_match).any(|file| has_sites(&file))
+        {
             return Some(format!("{start}{}{end}", site_file_stem(header)));
         }
     }
 
-    Some(with_sites.last().copied().unwrap_or(main_name).to_owned())
+    Some(files.iter().rfind(has_sites).map_or(main_name, |(name, _)| name).to_owned())
 }
 
 /// What a file of its own is called: `_.example.com_8443` for `*.example.com:8443`.

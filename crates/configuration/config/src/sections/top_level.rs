@@ -34,6 +34,7 @@ use super::process::workers::{WorkerCount, WorkersKeys};
 use super::site::{Expansion, SiteKeys};
 use super::sources::{self, Docker, Kubernetes};
 use super::total_limits;
+use crate::LoadedFiles;
 use crate::certificates::LoadedTlsFiles;
 use crate::fleet_texts::FleetTexts;
 use crate::sections::process::buffers::BufferStorage;
@@ -210,6 +211,8 @@ section! {
     pub extensions: Extensions => cx.source().extensions().cloned().unwrap_or_default();
     /// In a fleet, what this configuration was loaded from.
     pub texts: FleetTexts => FleetTexts::default();
+    /// The files that this configuration was loaded from, before any change at run time.
+    pub loaded_files: Arc<LoadedFiles> => Arc::default();
     /// The routes that the next load may reuse.
     pub known_routes: KnownTables<Route> => cx.shared::<TableCache<Route>>().take();
     /// The pools that the next load may reuse.

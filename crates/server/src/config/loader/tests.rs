@@ -251,3 +251,26 @@ fn a_reload_parses_a_list_again_only_if_its_file_has_changed() {
     wait_for_version();
     assert_eq!(reloaded().to_string(), "10.0.0.2/32\n");
 }
+
+#[test]
+fn loaded_files_are_recognised_until_one_is_changed_or_added() {
+    let text = format!("include = ['d/*.toml', 'd/a.toml']\n{LISTENER}");
+    let dir = folder(&[("evenkeel.toml", &text), ("d/a.toml", POOL)]);
+    let main = dir.path().join("evenkeel.toml");
+    let loaded = load_file(&main).unwrap().0.loaded_files;
+    let unchanged = |text: &str| {
+        let files =
+            loaded.read_unchanged(text, &main.to_string_lossy(), &FileSource::beside(&main));
+        files.map(|files| files.len())
+    };
+
+    assert_eq!(unchanged(&text), Some(1));
+    assert_eq!(unchanged(&format!("{text}# A comment.")), None);
+
+    for (name, content, expected) in
+        [("d/a.toml", "secret", None), ("d/a.toml", POOL, Some(1)), ("d/b.toml", "#", None)]
+    {
+        std::fs::write(dir.path().join(name), content).unwrap();
+        assert_eq!(unchanged(&text), expected, "{name}");
+    }
+}

@@ -11,7 +11,7 @@ use axum::{Extension, Json};
 use evenkeel_admin_api::{NewPassword, NewSite, PasswordHash, SavedSite, Site, SiteKeys};
 use evenkeel_auth::login::Seed;
 use evenkeel_config::edit::Surroundings;
-use evenkeel_config::edit::{self, EditError, WrittenSite};
+use evenkeel_config::edit::{self, EditError, Excerpt, WrittenSite};
 use evenkeel_config_tools::edit::{add_site, patch_site, remove_site};
 use evenkeel_types::Reason;
 use serde_json::{Map, Value};
@@ -48,7 +48,7 @@ pub(crate) async fn show(
     PathParams(name): PathParams<String>,
     _: EmptyQuery,
 ) -> ApiResult<(Headers<1>, Json<SavedSite>)> {
-    let FoundSite { file, site, others } = app.find_site(&name).await?;
+    let FoundSite { file, site, others, .. } = app.find_site(&name).await?;
 
     // Valid keys have no secrets, but one may have been pasted into a file that was never loaded.
     if !others.is_valid && !file.is_public {
@@ -128,7 +128,7 @@ pub(crate) async fn patch(
 
         let surroundings = Surroundings { files: &texts, outer: &outer };
         let patch = keys.into_iter().collect();
-        patch_site(&found.file.text, &found.site.header, &patch, surroundings).map(Some)
+        found.edit(|text| patch_site(text, &found.site.header, &patch, surroundings)).map(Some)
     };
     let edit = app.site_edit(&name, change).await;
     let request = FileRequest::new("edit-site", &name, query.dry_run);
@@ -157,9 +157,9 @@ pub(crate) async fn remove(
     headers: HeaderMap,
     _: EmptyBody,
 ) -> ApiResult<FileResponse> {
-    let change = |FoundSite { file, site, .. }: &FoundSite| {
-        let header = &site.header;
-        let text = remove_site(&file.text, header)?;
+    let change = |found: &FoundSite| {
+        let (file, header) = (&found.file, &found.site.header);
+        let text = found.edit(|text| remove_site(text, header))?;
         if !text.trim().is_empty() {
             return Ok(Some(text));
         }
@@ -199,12 +199,43 @@ pub(crate) async fn hash_password(
 struct FoundSite {
     file: StoredFile,
     site: WrittenSite,
+    /// The part of `file` that has the site.
+    excerpt: Excerpt,
     others: StoredFiles,
+}
+
+impl FoundSite {
+    fn find(mut stored: StoredFiles, name: &str) -> Option<Self> {
+        let mut found = None;
+        if stored.is_valid {
+            // The file that spells out the name most likely has the site.
+            let files = stored.files.iter().enumerate();
+            found = files
+                .filter(|(_, file)| file.text.contains(name))
+                .find_map(|(index, file)| Some((index, Excerpt::of_site(&file.text, name)?)));
+        }
+
+        let (index, (excerpt, site)) = found.or_else(|| {
+            stored.files.iter().enumerate().find_map(|(index, file)| {
+                Some((index, (Excerpt::whole(&file.text), WrittenSite::by_name(&file.text, name)?)))
+            })
+        })?;
+        Some(Self { file: stored.files.remove(index), site, excerpt, others: stored })
+    }
+
+    /// The text of the file after a change of the excerpt.
+    fn edit(
+        &self,
+        change: impl FnOnce(&str) -> Result<String, EditError>,
+    ) -> Result<String, EditError> {
+        let changed = change(self.excerpt.text(&self.file.text))?;
+        Ok(self.excerpt.replace(&self.file.text, &changed))
+    }
 }
 
 impl AppState {
     async fn find_site(&self, name: &str) -> ApiResult<FoundSite> {
-        let mut stored = self.control.config_files().await?;
+        let stored = self.control.config_files().await?;
         let hint = if !stored.is_valid {
             "a problem in the files may hide it; correct them until `evenkeel check` passes"
         } else if self.control.fleet().is_some() {
@@ -215,17 +246,10 @@ impl AppState {
 
         let name = name.to_owned();
         off_thread(move || {
-            for (index, file) in stored.files.iter().enumerate() {
-                if let Some(site) = WrittenSite::by_name(&file.text, &name) {
-                    return Ok(FoundSite {
-                        file: stored.files.remove(index),
-                        site,
-                        others: stored,
-                    });
-                }
-            }
-            let message = format!("no file of this process has a site {name:?}; {hint}");
-            Err(ApiRejection::not_found(message).at("site"))
+            FoundSite::find(stored, &name).ok_or_else(|| {
+                let message = format!("no file of this process has a site {name:?}; {hint}");
+                ApiRejection::not_found(message).at("site")
+            })
         })
         .await
     }
@@ -281,7 +305,7 @@ impl AppState {
             return Err(bad_input(message).at("address"));
         }
 
-        let files = self.control.config_files().await?.files;
+        let StoredFiles { files, is_valid } = self.control.config_files().await?;
         off_thread(move || {
             let has_site =
                 |file: &&StoredFile| WrittenSite::by_header(&file.text, &address).is_some();
@@ -295,8 +319,10 @@ impl AppState {
             let before = files.into_iter().find(|file| file.name == name).map(|file| file.text);
 
             let keys = keys.0.into_iter().collect();
-            let after = add_site(before.as_deref().unwrap_or_default(), &address, &keys);
-            let mut after = after.map_err(|error| not_edited(&name, &error))?;
+            let text = before.as_deref().unwrap_or_default();
+            let end = if is_valid { Excerpt::of_end(text) } else { Excerpt::whole(text) };
+            let added = add_site(end.text(text), &address, &keys);
+            let mut after = end.replace(text, &added.map_err(|error| not_edited(&name, &error))?);
 
             if accept_terms {
                 let line_end = if after.contains("\r\n") { "\r\n" } else { "\n" };

@@ -38,8 +38,9 @@ impl BalancerControl {
     pub(super) async fn read_files(&self) -> Result<StoredFiles, ApiRejection> {
         let main = self.main_file()?;
         let running = self.balancer.registry.snapshot().running_config();
+        let loaded = Arc::clone(&self.balancer.file_state().saved().loaded_files);
 
-        let read = run_in_background(move || files::read_all(&main, &running)).await;
+        let read = run_in_background(move || files::read_all(&main, &running, &loaded)).await;
         read.ok_or_else(no_thread)?.map_err(|error| ReloadError::File(error.to_string()).into())
     }
 
