@@ -67,6 +67,8 @@ pub(crate) struct RequestCase {
     searches: usize,
     /// By the number of their search.
     checkpoints: BTreeMap<usize, Checkpoint>,
+    /// A test has had a condition for the host, so another host may have other outcomes.
+    pub(crate) has_tested_host: bool,
 }
 
 /// Where a case can resume a search, because its parent has found no earlier entry.
@@ -125,6 +127,7 @@ impl RequestCase {
 
     /// Whether the request is in one of these sets.
     pub(crate) fn holds(&mut self, any: &[RequestSet], line: &Line) -> bool {
+        self.has_tested_host |= any.iter().any(|when| when.texts.contains_key(&Field::Host));
         let is_new = self.next_test == self.outcomes.len() && self.rewrites.is_empty();
         let sure = any.iter().position(|when| is_new && when.covers(&self.when));
         let candidates = sure.map_or(any, |at| &any[at..=at]);
@@ -169,6 +172,7 @@ impl RequestCase {
             return *known;
         }
         for (alternative, (condition, line)) in all.enumerate() {
+            self.has_tested_host |= condition.texts.contains_key(&Field::Host);
             let checkpoints = &self.checkpoints;
             let fork = |when, inexact| Fork {
                 test_index,

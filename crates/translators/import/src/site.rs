@@ -199,7 +199,7 @@ fn take_shared_keys(routes: &mut [Route]) -> Table {
                 || route.table.has(key!("files"))
         };
         let parts: Vec<_> =
-            routes.iter().filter(is_affected).map(|route| route.table.clone().take(path)).collect();
+            routes.iter().filter(is_affected).map(|route| route.table.copy_within(path)).collect();
         let Some(first) = parts.first() else { continue };
 
         if routes.len() == 1 || (!first.uses_groups() && parts.iter().all(|part| part == first)) {

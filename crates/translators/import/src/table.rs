@@ -234,6 +234,12 @@ impl Table {
         Self { entries: entries.cloned().collect(), ..Self::default() }
     }
 
+    /// A copy of what [`Self::take`] would move.
+    pub(crate) fn copy_within(&self, path: &str) -> Self {
+        let removals = self.removals.iter().filter(|entry| entry.key.is_within(path));
+        Self { removals: removals.cloned().collect(), ..self.part(&[path]) }
+    }
+
     /// A copy of the keys with this [name](Key::name).
     pub(crate) fn named(&self, name: &str) -> Self {
         let entries = self.entries.iter().filter(|entry| entry.key.name == name);

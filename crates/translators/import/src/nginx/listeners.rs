@@ -145,7 +145,13 @@ impl<'l> Socket<'l> {
         let Connection { is_tls, port, .. } = self.connection();
         if site.top.is("http") && !self.addresses.iter().any(|own| own.starts_with("unix:")) {
             let mut of_server = |server, when| {
-                explore_within(&when, self.lines[0], &mut |case| decide(case, Ok(server)))
+                let mut depends_on_host = false;
+                let routes = explore_within(&when, self.lines[0], &mut |case| {
+                    let route = decide(case, Ok(server));
+                    depends_on_host |= case.has_tested_host;
+                    route
+                })?;
+                Ok(sites::ServerRoutes { routes, depends_on_host })
             };
             if let Some(found) = sites::of_servers(&self.servers, self.default, &mut of_server)? {
                 (listener.sites, listener.routes) = found;

@@ -16,7 +16,14 @@ use crate::table::{PATH_REWRITES, Table};
 const MAX_HOSTS: usize = 4 * evenkeel_config::limits::MAX_ROUTES;
 
 /// Returns the routes of a server for some requests.
-pub(super) type Explore<'e, 'l> = dyn FnMut(&'l Line, RequestSet) -> Result<Vec<Route>, Error> + 'e;
+pub(super) type Explore<'e, 'l> =
+    dyn FnMut(&'l Line, RequestSet) -> Result<ServerRoutes, Error> + 'e;
+
+pub(super) struct ServerRoutes {
+    pub(super) routes: Vec<Route>,
+    /// Otherwise, every host of the server has these routes.
+    pub(super) depends_on_host: bool,
+}
 
 type SitesAndRoutes = (Vec<Site>, Vec<Route>);
 
@@ -35,14 +42,17 @@ pub(super) fn of_servers<'l>(
     let Some(hosts) = hosts(servers, default) else { return Ok(None) };
 
     let mut sites: Vec<Site> = Vec::new();
+    // The server of the last site, if its routes are the same for all its hosts.
+    let mut uniform_server = None;
     for ServerHost { host, server, line } in &hosts {
-        let pattern = host_pattern(host);
-        let mut routes = explore(server, RequestSet::text(Field::Host, pattern.clone()))?;
-
-        let mut all_hosts = routes.iter_mut().map(|route| route.when.texts.remove(&Field::Host));
-        if !all_hosts.all(|own| own.as_ref() == Some(&pattern)) || rewrites_past_rules(&routes) {
-            return Ok(None);
-        }
+        let routes = match sites.last() {
+            Some(last) if uniform_server == Some(Rc::as_ptr(server)) => last.routes.clone(),
+            _ => {
+                let Some(found) = routes_of_host(host, server, explore)? else { return Ok(None) };
+                uniform_server = (!found.depends_on_host).then_some(Rc::as_ptr(server));
+                found.routes
+            }
+        };
 
         let site = Site {
             header: host.clone(),
@@ -62,7 +72,7 @@ pub(super) fn of_servers<'l>(
         }
     }
 
-    let mut others = explore(default, RequestSet::default())?;
+    let mut others = explore(default, RequestSet::default())?.routes;
     let patterns: Vec<_> = hosts.iter().map(|one| host_pattern(&one.host)).collect();
     let mut own_hosts = others.iter().filter_map(|route| route.when.texts.get(&Field::Host));
     if own_hosts.any(|own| !patterns.iter().all(|pattern| pattern.excludes(own))) {
@@ -73,6 +83,20 @@ pub(super) fn of_servers<'l>(
     let mut all = sites.iter().flat_map(|site| &site.routes).chain(&others);
     let fits = all.all(|route| route.order <= Some(MAX_ORDER));
     Ok(fits.then_some((sites, others)))
+}
+
+/// The routes without their condition for the host. `None` if a site cannot express them.
+fn routes_of_host<'l>(
+    host: &str,
+    server: &'l Line,
+    explore: &mut Explore<'_, 'l>,
+) -> Result<Option<ServerRoutes>, Error> {
+    let pattern = host_pattern(host);
+    let mut found = explore(server, RequestSet::text(Field::Host, pattern.clone()))?;
+
+    let mut all_hosts = found.routes.iter_mut().map(|route| route.when.texts.remove(&Field::Host));
+    let has_one_host = all_hosts.all(|own| own.as_ref() == Some(&pattern));
+    Ok((has_one_host && !rewrites_past_rules(&found.routes)).then_some(found))
 }
 
 /// Gives each site a header and a name that no earlier listener has used.

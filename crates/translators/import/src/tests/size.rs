@@ -40,3 +40,24 @@ fn the_import_of_servers_grows_linearly_and_like_the_check_of_its_result() {
     assert!(many < few * 9 / 2, "{many} for 20 servers, and {few} for 5");
     assert!(many < of_check * 6, "{many} for the import, and {of_check} for the check");
 }
+
+#[test]
+fn the_hosts_of_a_server_share_their_routes_only_if_no_rule_tests_the_host() {
+    let sites = |rule: &str| {
+        let text = format!(
+            "server {{ listen 80; return 404; }}\n\
+             server {{ listen 80; server_name a.test b.test; location /x {{ {rule} return 204; }} }}"
+        );
+        let original = SourceConfig {
+            dialect: Dialect::Nginx,
+            name: "nginx.conf",
+            text: &text,
+            source: &Files,
+            left_out: &[],
+        };
+        original.translate().unwrap().brief_toml.matches("\n[site.").count()
+    };
+
+    assert_eq!(sites(""), 1);
+    assert_eq!(sites("if ($host = b.test) { return 403; }"), 2);
+}
