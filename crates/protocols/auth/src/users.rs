@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use argon2::{Argon2, PasswordVerifier};
+use aws_lc_rs::digest::{Digest, SHA256, digest};
 
 use crypt::CryptHash;
 
@@ -18,9 +19,11 @@ const MAX_ARGON2_KIB: u32 = 256 << 10;
 const MAX_DECOYS: usize = 4;
 
 /// Users with the hashes of their passwords.
-#[derive(Clone, Default, PartialEq, Eq)]
+#[derive(Clone)]
 pub struct Users {
     hashes: BTreeMap<Box<str>, Box<str>>,
+    /// The SHA-256 of `hashes`. A reload compares the users once for each route that has them.
+    digest: Digest,
 }
 
 /// What is wrong with a user file. Contains no hash.
@@ -62,7 +65,14 @@ impl Users {
                 return Err(bad("this user is listed twice"));
             }
         }
-        Ok(Self { hashes })
+        Ok(Self::new(hashes))
+    }
+
+    fn new(hashes: BTreeMap<Box<str>, Box<str>>) -> Self {
+        // No name has a colon, and no hash has a line break.
+        let lines: String =
+            hashes.iter().flat_map(|(name, hash)| [&**name, ":", &**hash, "\n"]).collect();
+        Self { hashes, digest: digest(&SHA256, lines.as_bytes()) }
     }
 
     /// The users whose hashes are based on MD5 or SHA-1, in alphabetical order.
@@ -125,6 +135,20 @@ impl Users {
         by_cost.into_values().collect()
     }
 }
+
+impl Default for Users {
+    fn default() -> Self {
+        Self::new(BTreeMap::new())
+    }
+}
+
+impl PartialEq for Users {
+    fn eq(&self, other: &Self) -> bool {
+        self.digest.as_ref() == other.digest.as_ref()
+    }
+}
+
+impl Eq for Users {}
 
 impl fmt::Debug for Users {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -304,5 +328,18 @@ mod tests {
             let bad = Users::parse(text).unwrap_err();
             assert!(bad.line == line && bad.what.contains(what), "{text}: {bad:?}");
         }
+    }
+
+    #[test]
+    fn users_are_equal_if_they_have_the_same_names_and_hashes() {
+        let [one, other] = [[1; 16], [2; 16]].map(|salt| crate::hash_password("a", salt).unwrap());
+        let users = |text: String| Users::parse(&text).unwrap();
+        let both = users(format!("a:{one}\nb:{other}"));
+
+        assert_eq!(both, users(format!("# A comment.\nb:{other}:Ben\na:{one}")));
+        assert_ne!(both, users(format!("a:{other}\nb:{one}")));
+        assert_ne!(both, users(format!("a:{one}\nc:{other}")));
+        assert_ne!(both, users(format!("a:{one}")));
+        assert_eq!(Users::default(), users(String::new()));
     }
 }
