@@ -15,6 +15,7 @@ pub(crate) mod hashes;
 pub(crate) mod identity;
 pub(crate) mod idle_connections;
 pub(crate) mod kind_latencies;
+pub(crate) mod label_index;
 pub(crate) mod pool;
 pub(crate) mod restart;
 pub(crate) mod shared_limit;

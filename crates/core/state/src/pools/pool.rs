@@ -25,6 +25,7 @@ use crate::pools::content_version::ContentVersion;
 use crate::pools::expectation::Expectation;
 use crate::pools::fair_queue::FairQueue;
 use crate::pools::kind_latencies::KindLatencies;
+use crate::pools::label_index::LabelIndex;
 use crate::pools::restart::RestartWindow;
 use crate::pools::shared_limit::SharedLimit;
 use crate::pools::sleep::{DemandSignal, SleepState};
@@ -127,6 +128,8 @@ pub(crate) struct KnownSubsets {
     pub(crate) pools: HashMap<Subset, Arc<Pool>>,
     /// A measure of their memory.
     pub(crate) size: usize,
+    /// Built for the first subset.
+    pub(crate) labels: Option<Arc<LabelIndex>>,
 }
 
 /// A pool, or a [subset](Pool::subset()) of one. Never changes within a snapshot.

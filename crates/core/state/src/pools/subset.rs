@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 
 use crate::atomic::AtomicU64;
 use crate::pools::agent_kinds::AgentSlots;
+use crate::pools::label_index::LabelIndex;
 use crate::pools::pool::{Canary, FailOpen, KnownSubsets, Pool, SubsetInfo, TargetSlot};
 use crate::pools::supply::PoolSupply;
 use crate::pools::tables::Members;
@@ -75,7 +76,7 @@ impl Pool {
 
         let built = Arc::new(self.build_subset(subset));
         let size = BASE_SIZE + built.targets.len();
-        let KnownSubsets { pools, size: known_size } = &mut *self.subsets.lock();
+        let KnownSubsets { pools, size: known_size, .. } = &mut *self.subsets.lock();
         // Clients can make up any number of subsets without a target.
         if built.targets.iter().all(|target| target.emergency)
             || *known_size + size > MAX_KNOWN_SIZE
@@ -100,14 +101,28 @@ impl Pool {
         let is_member =
             |target: &Target| target.labels.includes(&subset.labels) && is_named(target);
 
-        let (emergency, regular): (Vec<_>, Vec<_>) =
-            (0..self.targets.len()).partition(|index| self.targets[*index].emergency);
-        let mut members = regular.clone();
-        members.retain(|index| is_member(&self.targets[*index]));
-        if !members.is_empty() || regular.is_empty() {
-            members.extend(emergency);
+        // The emergency target is the last one.
+        let has_emergency = self.targets.last().is_some_and(|target| target.emergency);
+        let regular = self.targets.len() - usize::from(has_emergency);
+
+        let index = self.label_index();
+        let candidates = index.candidates(&subset.labels);
+        let mut members = candidates.map_or_else(|| (0..regular).collect(), <[usize]>::to_vec);
+        members.retain(|index| *index < regular && is_member(&self.targets[*index]));
+        if !members.is_empty() || regular == 0 {
+            members.extend(regular..self.targets.len());
         }
         members
+    }
+
+    fn label_index(&self) -> Arc<LabelIndex> {
+        if let Some(known) = &self.subsets.lock().labels {
+            return Arc::clone(known);
+        }
+
+        // Without the lock, which workers take.
+        let built = Arc::new(LabelIndex::new(self.targets.iter().map(|target| &target.labels)));
+        Arc::clone(self.subsets.lock().labels.get_or_insert(built))
     }
 
     fn build_subset(self: &Arc<Self>, subset: &Subset) -> Self {
