@@ -330,7 +330,7 @@ impl Balancer {
 
     /// With thousands of sites, this would delay probes and `/health`. Without a thread, the registry
     /// does that work itself.
-    async fn prepare(&self, config: &Config) -> PreparedConfig {
+    pub(crate) async fn prepare(&self, config: &Config) -> PreparedConfig {
         let (copy, snapshot) = (config.clone(), self.registry.snapshot());
         let prepared = run_in_background(move || PreparedConfig::new(copy, &snapshot)).await;
         prepared.unwrap_or_else(|| config.clone().into())

@@ -68,7 +68,7 @@ pub(crate) async fn follow(balancer: Arc<Balancer>) {
             let _alone = balancer.registry.lock_changes().await;
             // A reload may have read a later version meanwhile.
             files.visit(folder, FollowedFile::forget_if_changed).await;
-            files.apply(&balancer);
+            files.apply(&balancer).await;
         }
         files.report(&balancer);
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -105,7 +105,7 @@ impl Files {
         is_any
     }
 
-    fn apply(&mut self, balancer: &Balancer) {
+    async fn apply(&mut self, balancer: &Balancer) {
         let mut config = Config::clone(&balancer.registry.snapshot().running_config());
         let mut is_changed = false;
         for (file, followed) in &mut self.0 {
@@ -118,8 +118,13 @@ impl Files {
                 Err(error) => followed.error = Some(error.to_string()),
             }
         }
-        if is_changed && !balancer.is_stopping() {
-            balancer.registry.apply(config);
+        if !is_changed {
+            return;
+        }
+
+        let prepared = balancer.prepare(&config).await;
+        if !balancer.is_stopping() {
+            balancer.registry.apply(prepared);
         }
     }
 
