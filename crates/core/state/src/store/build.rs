@@ -1,7 +1,7 @@
 //! Builds the snapshot that the proxies read from the routing state.
 
 use std::collections::HashMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -33,21 +33,7 @@ impl RoutingState {
     pub(super) fn build(&mut self, now: Duration) -> Snapshot {
         let generation = self.last.generation + 1;
         let (addresses, stale) = (&self.addresses, &self.stale);
-        let location = |address: &TargetAddr| match address {
-            TargetAddr::Ip(addr) => TargetLocation::fixed(DialAddr::Addresses(Arc::new([*addr]))),
-            TargetAddr::Unix(path) => TargetLocation::fixed(DialAddr::Unix(path.as_path().into())),
-            TargetAddr::Agent(agent) => TargetLocation::fixed(DialAddr::Agent(*agent)),
-            TargetAddr::Name { host, port } => {
-                let known = addresses.get(host);
-                let ips = known.map(|known| known.iter()).unwrap_or_default();
-                let sockets = ips.map(|ip| SocketAddr::new(*ip, *port)).collect();
-                TargetLocation {
-                    dial_addr: DialAddr::Addresses(sockets),
-                    is_looked_up: known.is_some(),
-                    stale: stale.get(host).copied(),
-                }
-            }
-        };
+        let location = |address: &TargetAddr| TargetLocation::of(address, addresses, stale);
         let mut pools = HashMap::with_capacity(self.pools.len());
         let mut removed_pools = HashMap::new();
         let admin_states = self.pool_admin_states();
@@ -144,6 +130,29 @@ struct TargetLocation {
 }
 
 impl TargetLocation {
+    /// `addresses` and `stale` have the results for host names.
+    fn of(
+        address: &TargetAddr,
+        addresses: &HashMap<Arc<str>, Arc<[IpAddr]>>,
+        stale: &HashMap<Arc<str>, StaleAddresses>,
+    ) -> Self {
+        match address {
+            TargetAddr::Ip(addr) => Self::fixed(DialAddr::Addresses(Arc::new([*addr]))),
+            TargetAddr::Unix(path) => Self::fixed(DialAddr::Unix(path.as_path().into())),
+            TargetAddr::Agent(agent) => Self::fixed(DialAddr::Agent(*agent)),
+            TargetAddr::Name { host, port } => {
+                let known = addresses.get(host);
+                let ips = known.map(|known| known.iter()).unwrap_or_default();
+                let sockets = ips.map(|ip| SocketAddr::new(*ip, *port)).collect();
+                Self {
+                    dial_addr: DialAddr::Addresses(sockets),
+                    is_looked_up: known.is_some(),
+                    stale: stale.get(host).copied(),
+                }
+            }
+        }
+    }
+
     fn fixed(dial_addr: DialAddr) -> Self {
         Self { dial_addr, is_looked_up: true, stale: None }
     }
