@@ -262,9 +262,9 @@ impl AppState {
         let own_pool = name.clone();
         let apply = move || Ok(registry.targets().edit(own_pool.as_str(), &target, edit)?);
         if self.is_large(pool) {
-            off_thread(apply).await?
+            off_thread(apply).await?;
         } else {
-            apply()?
+            apply()?;
         }
 
         let save = save || (!is_state && self.is_deployed(pool));
