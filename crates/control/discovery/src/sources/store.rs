@@ -1,7 +1,7 @@
 //! Persists the last applied list of a discovery source, for the next start.
 
 use std::io::{self, ErrorKind};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use evenkeel_config::limits::{MAX_FILE_BYTES, MAX_VALUES};
@@ -34,8 +34,8 @@ pub(super) struct TargetStore {
     source: String,
     /// The last error, so that it is reported only once.
     last_error: Option<String>,
-    /// The file as this store last wrote it.
-    last_written: Option<WatchedFile>,
+    /// The SHA-256 of the last written text. A file with that content need not be parsed.
+    last_written: Option<String>,
     /// When to repeat the last write, if that has failed.
     pub(super) retry_at: Option<Instant>,
 }
@@ -58,8 +58,9 @@ impl TargetStore {
     /// A log message, if the file exists but cannot be used.
     pub(super) async fn read(&self, dir: PathBuf) -> Result<Vec<Target>, String> {
         let path = dir.join(&self.file);
-        let mut file = WatchedFile::new(path.clone());
-        let loaded = spawn_blocking(move || load(&mut file)).await;
+        let file = path.clone();
+        let load = move || read_text(&file)?.as_deref().map(parse).transpose();
+        let loaded = spawn_blocking(load).await;
         let (cause, fate) =
             match loaded.unwrap_or_else(|error| Err(LoadError::Io(io::Error::other(error)))) {
                 Ok(None) => return Ok(Vec::new()),
@@ -89,25 +90,19 @@ impl TargetStore {
         let text = targets_to_json(targets, &members);
         let path = dir.join(&self.file);
         let shown = path.display().to_string();
-        let last_written = self.last_written.take().filter(|file| file.path() == path);
+        let last_written = self.last_written.take();
         let write = move || {
-            let mut file = last_written.unwrap_or_else(|| WatchedFile::new(path.clone()));
-            let renamed = match back_up_if_unusable(&mut file) {
+            let renamed = match back_up_if_unusable(&path, last_written.as_deref()) {
                 Ok(renamed) => renamed,
                 Err(error) => return (None, Err(error)),
             };
-            let written = write_state(&path, &text, FileAccess::Umask).map(|()| {
-                // Records the file's identity, so that the next write parses it only if another
-                // process has changed it.
-                let _ = file.read_changed(0);
-                file
-            });
-            (renamed, written)
+            let written = write_state(&path, &text, FileAccess::Umask);
+            (renamed, written.map(|()| sha256(text.as_bytes())))
         };
         let outcome = spawn_blocking(write).await;
         let (renamed, written) =
             outcome.unwrap_or_else(|error| (None, Err(io::Error::other(error))));
-        let error = written.map(|file| self.last_written = Some(file)).err();
+        let error = written.map(|hash| self.last_written = Some(hash)).err();
         self.retry_at = error.is_some().then(|| Instant::now() + RETRY_INTERVAL);
 
         let problem = error.map(|error| {
@@ -153,18 +148,18 @@ enum LoadError {
     UnknownVersion(u64),
 }
 
-/// Reads and validates the file. Returns `None` if it does not exist, or has not changed since
-/// `file` last read it.
-fn load(file: &mut WatchedFile) -> Result<Option<StoredTargets>, LoadError> {
-    let text = match file.read_changed(MAX_FILE_BYTES as u64) {
-        Ok(Some(text)) => text,
-        Ok(None) => return Ok(None),
+/// Returns `None` if the file does not exist.
+fn read_text(path: &Path) -> Result<Option<Vec<u8>>, LoadError> {
+    match WatchedFile::new(path.to_owned()).read_changed(MAX_FILE_BYTES as u64) {
         Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {
-            return Ok(None);
+            Ok(None)
         }
-        Err(error) => return Err(LoadError::Io(error)),
-    };
-    let json = parse_json(&text, MAX_VALUES).map_err(|error| LoadError::Damaged(error.into()))?;
+        result => result.map_err(LoadError::Io),
+    }
+}
+
+fn parse(text: &[u8]) -> Result<StoredTargets, LoadError> {
+    let json = parse_json(text, MAX_VALUES).map_err(|error| LoadError::Damaged(error.into()))?;
     // Release 0.1.0 wrote version 1 without this member.
     match json.get("version").map_or(Some(1), Json::as_u64) {
         Some(FORMAT_VERSION) => {}
@@ -173,21 +168,25 @@ fn load(file: &mut WatchedFile) -> Result<Option<StoredTargets>, LoadError> {
     }
     let source =
         json["feed"].as_str().ok_or_else(|| LoadError::Damaged("it has no `feed`".to_owned()))?;
-    let targets = targets_of_json(&text).map_err(|error| LoadError::Damaged(error.into()))?;
+    let targets = targets_of_json(text).map_err(|error| LoadError::Damaged(error.into()))?;
     // Release 0.1.0 also stored socket paths with shell syntax.
     let list = listing::validate(TargetList { targets, skipped: Vec::new() });
     let targets = list.map_err(LoadError::Damaged)?.targets;
     let source_sha256 = json["feed_sha256"].as_str().map(str::to_owned);
-    Ok(Some(StoredTargets { source: source.to_owned(), source_sha256, targets }))
+    Ok(StoredTargets { source: source.to_owned(), source_sha256, targets })
 }
 
 /// Renames an unusable file to the first free `NAME.N.bak`, and returns a log message if it did.
 ///
 /// # Errors
 /// The file is still in place and must not be overwritten.
-fn back_up_if_unusable(file: &mut WatchedFile) -> io::Result<Option<String>> {
-    let cause = match load(file) {
-        Ok(_) => return Ok(None),
+fn back_up_if_unusable(path: &Path, last_written: Option<&str>) -> io::Result<Option<String>> {
+    let checked = read_text(path).and_then(|text| match text {
+        Some(text) if last_written != Some(&sha256(&text)) => parse(&text).map(drop),
+        _ => Ok(()),
+    });
+    let cause = match checked {
+        Ok(()) => return Ok(None),
         // Errors such as EMFILE are transient, and the file may be valid.
         Err(LoadError::Io(error))
             if !matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::Other) =>
@@ -196,7 +195,6 @@ fn back_up_if_unusable(file: &mut WatchedFile) -> io::Result<Option<String>> {
         }
         Err(cause) => cause,
     };
-    let path = file.path();
     let mut backups =
         (1..=MAX_BACKUPS).map(|number| path.with_extension(format!("json.{number}.bak")));
     let Some(backup) = backups.find(|backup| backup.symlink_metadata().is_err()) else {
