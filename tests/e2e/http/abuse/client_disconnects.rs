@@ -238,9 +238,12 @@ fn rule_09_connection_churn_leaks_nothing() {
             client.reset();
         }
     }
+    // Threads are counted before any call of the admin API, which may start a temporary one.
+    Client::connect(proxy.web()).assert_usable();
+    assert!(proxy.threads() <= threads, "{} threads instead of {threads}", proxy.threads());
+
     proxy.admin.assert_idle();
     wait_until("all descriptors back", WAIT_TIMEOUT, || proxy.fd_count() <= descriptors + 8);
-    assert_eq!(proxy.threads(), threads);
     Client::connect(proxy.web()).assert_usable();
 }
 
