@@ -10,9 +10,9 @@ use evenkeel_http1::Head;
 use evenkeel_state::{Consumer, ExportedRateLimit, uptime};
 use evenkeel_types::Reason;
 
-use self::passwords::PasswordVerifier;
+use self::passwords::{Attempt, PasswordVerifier};
 use super::credentials::{Credentials, Schemes, basic_credentials, split_basic};
-use super::hashing::{CheckError, PasswordCheck};
+use super::hashing::{CheckError, PasswordCheck, is_known};
 use super::{budget, user};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
@@ -76,23 +76,20 @@ impl BasicAuth {
             state.insert(ctx.parse_ctx.worker_state, user::known(Consumer::of_identity(name)));
         }
 
-        // The limit comes before the cache. Otherwise a client without a budget could go on guessing,
-        // and only the right password would get another response.
         let client = budget::key_of(passwords.attempts(), None, ctx.client_ip());
-        if let Err(wait) = passwords.attempts().left(client, uptime()) {
-            return Err(self.rate_limited(
-                wait,
-                ctx.is_grpc(),
-                state.response_fields(ctx.parse_ctx.buffers),
-            ));
-        }
-        if passwords.is_cached(name, password) {
-            return Ok(Flow::Continue);
+        let attempt = Attempt::new(passwords, client, name, password);
+        match is_known(&attempt, uptime()) {
+            Ok(true) => return Ok(Flow::Continue),
+            Ok(false) => {}
+            Err(wait) => {
+                let fields = state.response_fields(ctx.parse_ctx.buffers);
+                return Err(self.rate_limited(wait, ctx.is_grpc(), fields));
+            }
         }
 
         if !ctx.parse_ctx.is_dry_run {
             let is_grpc = ctx.is_grpc();
-            let check = passwords.check(client, name, password)?;
+            let check = attempt.check()?;
             state.insert(ctx.parse_ctx.worker_state, PendingCheck { check, is_grpc });
         }
         Ok(Flow::Suspend)

@@ -1,5 +1,9 @@
 //! Verifies passwords on a dedicated thread, because hashing is slow by design and must not block a
 //! worker.
+//!
+//! A guess meets the client's budget, then the cache of verified passwords, and then the hash. It is
+//! charged as soon as the client can tell that it is wrong: at the miss if the user's password is
+//! cached, and otherwise after the hash.
 
 mod fair_queue;
 
@@ -20,14 +24,31 @@ use self::fair_queue::FairQueue;
 /// A password that has waited this long is not hashed any more.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A password that a client has sent. Its methods run on the thread.
-pub(super) trait Verification: Send + 'static {
-    /// The result, if it needs no hashing. Earlier jobs may have verified the same password, or have used
-    /// up the client's budget.
-    fn known_result(&self) -> Option<Result<(), CheckError>>;
+/// A password that a client has sent, with the budgets and the cache that apply to it.
+pub(super) trait Guess {
+    /// Checks that the budgets allow another wrong password.
+    ///
+    /// # Errors
+    /// How long the client must wait.
+    fn admit(&self, now: Duration) -> Result<(), Duration>;
 
-    /// Hashes the password, records the result, and returns true if the password is right.
+    /// Takes one wrong password from the budgets.
+    fn charge(&self, now: Duration);
+
+    /// Returns true if this password has been verified before.
+    fn is_cached(&self) -> bool;
+
+    /// Returns true if any password of this user is cached.
+    fn is_user_cached(&self) -> bool;
+
+    /// Hashes the password. If it is right, caches it and returns true.
     fn verify(&self) -> bool;
+}
+
+/// A guess that has missed the cache.
+pub(super) struct Miss<G: ?Sized> {
+    is_charged: bool,
+    guess: G,
 }
 
 /// A password that is being verified.
@@ -43,7 +64,7 @@ pub(super) enum CheckError {
 }
 
 struct Job {
-    verification: Box<dyn Verification>,
+    miss: Box<Miss<dyn Guess + Send>>,
     queued_at: Duration,
     result: oneshot::Sender<Result<(), CheckError>>,
 }
@@ -60,6 +81,51 @@ pub(super) fn attempt_limiter(quota: Quota, now: Duration) -> RateLimiter {
     RateLimiter::new(&limit, None, now)
 }
 
+/// Returns true if the password is known to be right. The budget comes first, since a client without
+/// one could otherwise go on guessing, and only the right password would get another response.
+///
+/// # Errors
+/// How long the client must wait.
+pub(super) fn is_known(guess: &(impl Guess + ?Sized), now: Duration) -> Result<bool, Duration> {
+    guess.admit(now)?;
+    Ok(guess.is_cached())
+}
+
+impl<G: Guess> Miss<G> {
+    pub(super) fn new(guess: G, now: Duration) -> Self {
+        let is_charged = guess.is_user_cached();
+        if is_charged {
+            guess.charge(now);
+        }
+        Self { is_charged, guess }
+    }
+}
+
+impl<G: Guess + ?Sized> Miss<G> {
+    /// Decides about a guess that was queued at `queued_at`. Earlier jobs may have verified the same
+    /// password, or have used up the budget.
+    pub(super) fn resolve(&self, queued_at: Duration, now: Duration) -> Result<(), CheckError> {
+        let is_known = match self.is_charged {
+            true => self.guess.is_cached(),
+            false => is_known(&self.guess, now).map_err(CheckError::Exhausted)?,
+        };
+        if is_known {
+            return Ok(());
+        }
+        if now > queued_at + QUEUE_TIMEOUT {
+            return Err(CheckError::Rejected(Reason::Overloaded));
+        }
+
+        if self.guess.verify() {
+            return Ok(());
+        }
+        if !self.is_charged {
+            self.guess.charge(now);
+        }
+        Err(CheckError::Rejected(Reason::CredentialsRefused))
+    }
+}
+
 impl PasswordCheck {
     /// Begins to verify a password. Clients take turns.
     ///
@@ -67,10 +133,11 @@ impl PasswordCheck {
     /// If too many are waiting.
     pub(super) fn begin(
         client: RateLimitKey,
-        verification: Box<dyn Verification>,
+        guess: impl Guess + Send + 'static,
     ) -> Result<Self, Reason> {
+        let now = uptime();
         let (result, check) = oneshot::channel();
-        let job = Job { verification, queued_at: uptime(), result };
+        let job = Job { miss: Box::new(Miss::new(guess, now)), queued_at: now, result };
 
         let jobs = jobs().ok_or(Reason::Overloaded)?;
         if !jobs.queue.lock().push(client, job) {
@@ -102,22 +169,8 @@ impl Job {
     fn run(self) {
         // Nothing is verified for a client that has left.
         if !self.result.is_closed() {
-            let result = self.verify();
+            let result = self.miss.resolve(self.queued_at, uptime());
             let _ = self.result.send(result);
-        }
-    }
-
-    fn verify(&self) -> Result<(), CheckError> {
-        if let Some(result) = self.verification.known_result() {
-            return result;
-        }
-        if uptime() > self.queued_at + QUEUE_TIMEOUT {
-            return Err(CheckError::Rejected(Reason::Overloaded));
-        }
-
-        match self.verification.verify() {
-            true => Ok(()),
-            false => Err(CheckError::Rejected(Reason::CredentialsRefused)),
         }
     }
 }

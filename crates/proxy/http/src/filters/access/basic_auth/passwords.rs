@@ -1,15 +1,16 @@
 //! The users of a route, with its limit on wrong passwords.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::BasicAuth;
 use evenkeel_rate_limit::{Quota, Rate, RateLimitKey};
-use evenkeel_state::{RateLimiter, uptime};
+use evenkeel_state::RateLimiter;
 use evenkeel_types::Reason;
 
 use super::shared_users::SharedUsers;
-use crate::filters::access::hashing::{CheckError, PasswordCheck, Verification, attempt_limiter};
+use crate::filters::access::hashing::{Guess, PasswordCheck, attempt_limiter};
 
 /// The rate at which each client may send wrong passwords. The thread verifies about twenty per
 /// second.
@@ -24,13 +25,12 @@ pub(super) struct PasswordVerifier {
     attempts: RateLimiter,
 }
 
-struct VerifyJob {
-    passwords: Arc<PasswordVerifier>,
-    name: String,
-    password: Vec<u8>,
+/// A name and a password. They are borrowed until they have to wait for the hash.
+pub(super) struct Attempt<'a> {
+    passwords: Cow<'a, Arc<PasswordVerifier>>,
+    name: Cow<'a, str>,
+    password: Cow<'a, [u8]>,
     client: RateLimitKey,
-    /// The attempt has already been taken from the client's budget.
-    is_charged: bool,
 }
 
 impl PasswordVerifier {
@@ -52,48 +52,56 @@ impl PasswordVerifier {
     pub(super) fn attempts(&self) -> &RateLimiter {
         &self.attempts
     }
+}
 
-    /// Begins to verify a password.
+impl<'a> Attempt<'a> {
+    pub(super) fn new(
+        passwords: &'a Arc<PasswordVerifier>,
+        client: RateLimitKey,
+        name: &'a str,
+        password: &'a [u8],
+    ) -> Self {
+        let passwords = Cow::Borrowed(passwords);
+        Self { passwords, name: name.into(), password: password.into(), client }
+    }
+
+    /// Begins to verify the password.
     ///
     /// # Errors
     /// If too many are waiting.
-    pub(super) fn check(
-        self: &Arc<Self>,
-        client: RateLimitKey,
-        name: &str,
-        password: &[u8],
-    ) -> Result<PasswordCheck, Reason> {
-        // A miss in the cache already shows that a guess is wrong, so a charge after the check would
-        // come too late.
-        let is_charged = self.shared.cache.has_user(name);
-        if is_charged {
-            let _ = self.attempts.take(client, uptime());
-        }
-
-        let (name, password) = (name.to_owned(), password.to_vec());
-        let job = VerifyJob { passwords: Arc::clone(self), name, password, client, is_charged };
-        PasswordCheck::begin(client, Box::new(job))
+    pub(super) fn check(self) -> Result<PasswordCheck, Reason> {
+        let owned = Attempt {
+            passwords: Cow::Owned(self.passwords.into_owned()),
+            name: self.name.into_owned().into(),
+            password: self.password.into_owned().into(),
+            client: self.client,
+        };
+        PasswordCheck::begin(self.client, owned)
     }
 }
 
-impl Verification for VerifyJob {
-    fn known_result(&self) -> Option<Result<(), CheckError>> {
-        if !self.is_charged
-            && let Err(wait) = self.passwords.attempts.left(self.client, uptime())
-        {
-            return Some(Err(CheckError::Exhausted(wait)));
-        }
-        self.passwords.is_cached(&self.name, &self.password).then_some(Ok(()))
+impl Guess for Attempt<'_> {
+    fn admit(&self, now: Duration) -> Result<(), Duration> {
+        self.passwords.attempts.left(self.client, now).map(drop)
+    }
+
+    fn charge(&self, now: Duration) {
+        let _ = self.passwords.attempts.take(self.client, now);
+    }
+
+    fn is_cached(&self) -> bool {
+        self.passwords.is_cached(&self.name, &self.password)
+    }
+
+    fn is_user_cached(&self) -> bool {
+        self.passwords.shared.cache.has_user(&self.name)
     }
 
     fn verify(&self) -> bool {
-        let Self { passwords, name, password, client, is_charged } = self;
-        let is_right = passwords.config.users.verify(name, password);
+        let is_right = self.passwords.config.users.verify(&self.name, &self.password);
         if is_right {
-            passwords.shared.cache.add(name, password);
-            passwords.shared.cache.add_user(name);
-        } else if !is_charged {
-            let _ = passwords.attempts.take(*client, uptime());
+            self.passwords.shared.cache.add(&self.name, &self.password);
+            self.passwords.shared.cache.add_user(&self.name);
         }
         is_right
     }

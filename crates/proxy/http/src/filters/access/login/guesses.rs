@@ -14,7 +14,7 @@ use evenkeel_rate_limit::{Quota, Rate, RateLimitKey};
 use evenkeel_state::{RateLimiter, uptime};
 
 use crate::filters::access::budget;
-use crate::filters::access::hashing::{CheckError, PasswordCheck, Verification, attempt_limiter};
+use crate::filters::access::hashing::{self, CheckError, PasswordCheck, attempt_limiter, is_known};
 
 pub(super) const CLIENT_QUOTA: Quota = Quota { rate: Rate::per_minute(10), burst: 10 };
 const USER_QUOTA: Quota = Quota { rate: Rate::per_minute(1), burst: 10 };
@@ -24,8 +24,8 @@ const NETWORK_QUOTA: Quota = Quota { rate: Rate::per_hour(6), burst: 3 };
 const CEILING_QUOTA: Quota = Quota { rate: Rate::per_minute(20), burst: 100 };
 /// One customer may have a whole /48 (RFC 6177).
 const IPV6_NETWORK_MASK: u128 = u128::MAX << 80;
-/// The caches have room for this many users, with several addresses each.
-const CACHED_USERS: usize = 1_024;
+/// The cache has room for this many users, with several addresses each.
+const CACHED_USERS: usize = 2_048;
 
 /// One for the process, so that neither a reload nor a further route gives a client a new budget.
 static GUESSES: LazyLock<Guesses> = LazyLock::new(|| Guesses::new(uptime()));
@@ -42,7 +42,8 @@ pub(super) struct Credentials<'c> {
 }
 
 /// A password that has not been verified yet.
-pub(super) struct Guess {
+pub(super) struct Guess<'g> {
+    guesses: &'g Guesses,
     users: Arc<Users>,
     name: String,
     password: Vec<u8>,
@@ -63,55 +64,87 @@ struct Guesses {
     users: RateLimiter,
     networks: RateLimiter,
     ceilings: RateLimiter,
-    /// The places from which users have logged in.
-    known: CredentialCache,
     /// The passwords that were right at a place. Elsewhere, a guess cannot be tested against them.
     verified: CredentialCache,
 }
 
-impl Guess {
+impl Guess<'static> {
     pub(super) fn new(credentials: &Credentials<'_>) -> Self {
         GUESSES.guess(credentials)
     }
 
     /// Returns `None` if the password is known to be right, and otherwise begins to verify it.
     pub(super) fn check(self) -> Result<Option<PasswordCheck>, CheckError> {
-        if let Some(result) = self.known_result() {
-            return result.map(|()| None);
+        if is_known(&self, uptime()).map_err(CheckError::Exhausted)? {
+            return Ok(None);
         }
-
-        let (Budgets::Known(client) | Budgets::Unknown { client, .. }) = self.budgets;
-        PasswordCheck::begin(client, Box::new(self)).map(Some).map_err(CheckError::Rejected)
+        PasswordCheck::begin(self.budgets.client(), self).map(Some).map_err(CheckError::Rejected)
     }
 }
 
-impl Verification for Guess {
-    fn known_result(&self) -> Option<Result<(), CheckError>> {
-        GUESSES.known_result(self, uptime())
+impl hashing::Guess for Guess<'_> {
+    fn admit(&self, now: Duration) -> Result<(), Duration> {
+        let Guesses { clients, users, networks, ceilings, .. } = self.guesses;
+        clients.left(self.budgets.client(), now)?;
+
+        if let Budgets::Unknown { user, network, .. } = self.budgets
+            && let Err(wait) = users.left(user, now)
+        {
+            networks.left(network, now).map_err(|own| own.min(wait))?;
+            ceilings.left(user, now).map_err(|own| own.min(wait))?;
+        }
+        Ok(())
+    }
+
+    fn charge(&self, now: Duration) {
+        let Guesses { clients, users, networks, ceilings, .. } = self.guesses;
+        let _ = clients.take(self.budgets.client(), now);
+        if let Budgets::Unknown { user, network, .. } = self.budgets
+            && users.take(user, now).is_err()
+        {
+            let _ = networks.take(network, now);
+            let _ = ceilings.take(user, now);
+        }
+    }
+
+    fn is_cached(&self) -> bool {
+        self.guesses.verified.has(&self.place, &self.password)
+    }
+
+    fn is_user_cached(&self) -> bool {
+        self.guesses.verified.has_user(&self.place)
     }
 
     fn verify(&self) -> bool {
         let is_right = self.users.verify(&self.name, &self.password);
-        GUESSES.record(self, is_right, uptime());
+        if is_right {
+            self.guesses.verified.add(&self.place, &self.password);
+            self.guesses.verified.add_user(&self.place);
+        }
         is_right
+    }
+}
+
+impl Budgets {
+    fn client(self) -> RateLimitKey {
+        let (Self::Known(client) | Self::Unknown { client, .. }) = self;
+        client
     }
 }
 
 impl Guesses {
     fn new(now: Duration) -> Self {
-        let cache = || CredentialCache::new([RandomState::new(), RandomState::new()], CACHED_USERS);
         Self {
             clients: attempt_limiter(CLIENT_QUOTA, now),
             users: attempt_limiter(USER_QUOTA, now),
             networks: attempt_limiter(NETWORK_QUOTA, now),
             ceilings: attempt_limiter(CEILING_QUOTA, now),
-            known: cache(),
-            verified: cache(),
+            verified: CredentialCache::new([RandomState::new(), RandomState::new()], CACHED_USERS),
         }
     }
 
     /// An unknown user has budgets like any other.
-    fn guess(&self, credentials: &Credentials<'_>) -> Guess {
+    fn guess(&self, credentials: &Credentials<'_>) -> Guess<'_> {
         let Credentials { login, users, name, password, client, known_browser } = *credentials;
         let key = |text: &str| self.clients.keys().of_text(text.as_bytes());
 
@@ -119,7 +152,7 @@ impl Guesses {
         let place = format!("{} {} {name}", address.0, users.hash_of(name).unwrap_or_default());
         let budgets = match known_browser {
             Some(cookie) => Budgets::Known(key(cookie)),
-            None if self.known.has(&place, &[]) => Budgets::Known(key(&place)),
+            None if self.verified.has_user(&place) => Budgets::Known(key(&place)),
             None => {
                 let network = budget::key_of(&self.clients, None, client.map(network_of));
                 Budgets::Unknown {
@@ -131,47 +164,7 @@ impl Guesses {
         };
 
         let (name, password) = (name.to_owned(), password.to_vec());
-        Guess { users: Arc::clone(users), name, password, place, budgets }
-    }
-
-    /// The budgets come before the cache. Otherwise, a client without a budget could go on guessing,
-    /// and only the right password would get another response.
-    fn known_result(&self, guess: &Guess, now: Duration) -> Option<Result<(), CheckError>> {
-        if let Err(wait) = self.admit(guess.budgets, now) {
-            return Some(Err(CheckError::Exhausted(wait)));
-        }
-        self.verified.has(&guess.place, &guess.password).then_some(Ok(()))
-    }
-
-    /// Returns how long the client must wait.
-    fn admit(&self, budgets: Budgets, now: Duration) -> Result<(), Duration> {
-        let (Budgets::Known(client) | Budgets::Unknown { client, .. }) = budgets;
-        self.clients.left(client, now)?;
-
-        if let Budgets::Unknown { user, network, .. } = budgets
-            && let Err(wait) = self.users.left(user, now)
-        {
-            self.networks.left(network, now).map_err(|own| own.min(wait))?;
-            self.ceilings.left(user, now).map_err(|own| own.min(wait))?;
-        }
-        Ok(())
-    }
-
-    fn record(&self, guess: &Guess, is_right: bool, now: Duration) {
-        if is_right {
-            self.known.add(&guess.place, &[]);
-            return self.verified.add(&guess.place, &guess.password);
-        }
-
-        // One thread verifies all passwords, and has just found that these budgets have room.
-        let (Budgets::Known(client) | Budgets::Unknown { client, .. }) = guess.budgets;
-        let _ = self.clients.take(client, now);
-        if let Budgets::Unknown { user, network, .. } = guess.budgets
-            && self.users.take(user, now).is_err()
-        {
-            let _ = self.networks.take(network, now);
-            let _ = self.ceilings.take(user, now);
-        }
+        Guess { guesses: self, users: Arc::clone(users), name, password, place, budgets }
     }
 }
 
@@ -185,6 +178,7 @@ fn network_of(client: IpAddr) -> IpAddr {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::filters::access::hashing::Miss;
 
     struct World {
         guesses: Guesses,
@@ -198,24 +192,23 @@ mod tests {
             Self { guesses: Guesses::new(Duration::ZERO), users: users.into(), now: Duration::ZERO }
         }
 
-        /// `None` if the attempt is not allowed, and otherwise whether it succeeds.
-        fn send(&self, pair: &str, client: &str, known_browser: Option<&str>) -> Option<bool> {
+        fn guess(&self, pair: &str, client: &str, known_browser: Option<&str>) -> Guess<'_> {
             let (name, password) = pair.split_once(':').unwrap();
-            let guess = self.guesses.guess(&Credentials {
+            self.guesses.guess(&Credentials {
                 login: "team",
                 users: &self.users,
                 name,
                 password: password.as_bytes(),
                 client: Some(client.parse().unwrap()),
                 known_browser,
-            });
-            if let Some(result) = self.guesses.known_result(&guess, self.now) {
-                return result.is_ok().then_some(true);
-            }
+            })
+        }
 
-            let is_right = self.users.verify(name, password.as_bytes());
-            self.guesses.record(&guess, is_right, self.now);
-            Some(is_right)
+        /// `None` if the attempt is not allowed, and otherwise whether it succeeds.
+        fn send(&self, pair: &str, client: &str, known_browser: Option<&str>) -> Option<bool> {
+            let guess = self.guess(pair, client, known_browser);
+            let is_known = is_known(&guess, self.now).ok()?;
+            Some(is_known || Miss::new(guess, self.now).resolve(self.now, self.now).is_ok())
         }
 
         /// How many of 1,000 wrong passwords are tested.
@@ -268,6 +261,22 @@ mod tests {
         let world = World::new();
         assert_eq!(world.send("anna:secret", "192.0.2.1", None), Some(true));
         assert_eq!(world.attack("anna", |_| "192.0.2.1".into()), 10);
+        assert_eq!(world.send("anna:secret", "192.0.2.1", None), None);
+    }
+
+    #[test]
+    fn guesses_that_still_wait_for_the_hash_use_up_the_budget() {
+        let world = World::new();
+        assert_eq!(world.send("anna:secret", "192.0.2.1", None), Some(true));
+
+        let mut waiting = Vec::new();
+        for number in 0..1_000 {
+            let guess = world.guess(&format!("anna:{number}"), "192.0.2.1", None);
+            if is_known(&guess, world.now).is_ok() {
+                waiting.push(Miss::new(guess, world.now));
+            }
+        }
+        assert_eq!(waiting.len(), 10);
         assert_eq!(world.send("anna:secret", "192.0.2.1", None), None);
     }
 }
