@@ -55,10 +55,12 @@ pub(super) fn users_of<T: Table, F, H>(
 ) -> Option<Arc<Users>> {
     let parsed = reader.cx.shared::<ParsedFiles>();
     let known = &parsed.users;
-    let Some(item) = reader.item(hashes_key).filter(|_| !hashes.is_empty()) else {
+    if hashes.is_empty() {
         let item = reader.required(file_key)?;
         return known.get_or_read(&[file?], || read_users(&item, file?).map(Arc::new));
-    };
+    }
+
+    let item = reader.item(hashes_key)?;
     if file.is_some() {
         reader.conflict(hashes_key, "`hashes` cannot be used with `users`", "keep one of them");
     }
