@@ -102,6 +102,12 @@ impl Regex {
         &self.pattern
     }
 
+    /// The compiled expression, with its anchors and without its look-aheads. Unless this one ignores
+    /// case, that expression matches every text that this one matches.
+    pub fn compiled_text(&self) -> &str {
+        self.matcher.as_str()
+    }
+
     /// Whether both have the same groups, by number and by name.
     pub fn has_same_groups(&self, other: &Self) -> bool {
         self.matcher.capture_names().eq(other.matcher.capture_names())

@@ -434,6 +434,15 @@ impl PathPattern {
         has_all && (self.end == PathEnd::Below || segments.next().is_none())
     }
 
+    /// The regex of this entry, whatever the other entries of its list have.
+    pub(crate) fn own_regex(&self) -> Option<&Regex> {
+        self.regex.as_ref()
+    }
+
+    pub(crate) fn lower_case_regex(&self) -> Option<&Regex> {
+        self.lower_case_regex.as_deref()
+    }
+
     /// The part of [`Self::matches_loosely`] that the table does not look up.
     pub(crate) fn matches_regex_loosely(&self, path: &LoosePath<'_>) -> bool {
         self.regex

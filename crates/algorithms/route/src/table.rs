@@ -3,11 +3,13 @@
 //! Hosts are looked up by hash (exact ones first, then wildcards from the longest). Each has a tree
 //! of path segments, whose literal children are also found by hash. Only routes with the same host
 //! and path, which differ just in method, header, query or network, are tried one after the other.
+//! Many regular expressions with the same beginning are searched as a set.
 
 mod bypass;
 mod loose;
 mod mismatch;
 mod preflight;
+mod regex_set;
 mod update;
 
 use std::cmp::Reverse;
@@ -19,6 +21,7 @@ use crate::pattern::{MAX_HOST_BYTES, PathRank, next_segment};
 pub use bypass::PathBypass;
 pub use mismatch::RouteMismatches;
 pub use preflight::AnnouncedRequest;
+use regex_set::RegexSet;
 
 /// Finds the most specific route. An exact host wins over the longest wildcard, that over a regular
 /// expression, and that over no host; then the longest literal path prefix wins, a regular
@@ -80,6 +83,8 @@ struct PathNode {
     star: Option<usize>,
     /// Regular expressions with this beginning.
     regex: Vec<usize>,
+    /// The same expressions, if there are many.
+    regex_set: Option<Arc<RegexSet>>,
     here: Vec<usize>,
     slash: Vec<usize>,
     below: Vec<usize>,
@@ -196,12 +201,12 @@ impl<R: Request> PathLookup<'_, R> {
     fn literal(&self, at: usize, rest: &[u8]) -> Option<usize> {
         let node = &self.nodes[at];
         let Some((segment, tail)) = next_segment(rest) else {
-            let list = [&node.regex[..], node.ended(rest), &node.below];
+            let list = [node.regex_candidates(self.request), node.ended(rest), &node.below];
             return list.into_iter().find_map(|list| self.first(list));
         };
         node.child(segment)
             .and_then(|child| self.literal(child, tail))
-            .or_else(|| self.first(&node.regex))
+            .or_else(|| self.first(node.regex_candidates(self.request)))
             .or_else(|| {
                 let mut best = None;
                 if let Some(star) = node.star {
@@ -256,6 +261,15 @@ impl PathNode {
             return None;
         }
         self.literal.get(segment).copied()
+    }
+
+    /// The regular expressions from the first one that may match.
+    #[inline]
+    fn regex_candidates(&self, request: &impl Request) -> &[usize] {
+        match &self.regex_set {
+            Some(set) => &self.regex[set.mismatches_before(request)..],
+            None => &self.regex,
+        }
     }
 
     /// The exact routes for a path whose `rest` is empty or only slashes.

@@ -43,6 +43,19 @@ impl<'p> LoosePath<'p> {
                 .filter(is_untried)
                 .any(|text| for_lower_case.matches(text))
     }
+
+    /// Whether `test` holds for any of the texts that [`Self::matches`] tries.
+    pub(crate) fn any_text(&self, test: impl Fn(&[u8]) -> bool) -> bool {
+        match self.readings.get_or_init(|| Readings::of(self.path)) {
+            Some(Readings { own_case, lower_case }) => {
+                own_case.iter().chain(lower_case).any(|text| test(text))
+            }
+            None => {
+                test(self.path.as_bytes())
+                    || any_lower_case(self.path, |path| test(path.as_bytes()))
+            }
+        }
+    }
 }
 
 impl Readings {

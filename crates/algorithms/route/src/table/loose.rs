@@ -76,7 +76,9 @@ impl<R: Request> LooseLookup<'_, R> {
     fn search(&mut self, nodes: &[PathNode], at: usize, rest: &[u8]) {
         let node = &nodes[at];
         self.compare(&node.below);
-        self.compare(&node.regex);
+        if node.regex_set.as_ref().is_none_or(|set| set.may_match_loosely(&self.path)) {
+            self.compare(&node.regex);
+        }
 
         let Some((segment, tail)) = next_segment(rest) else {
             self.compare(&node.here);

@@ -615,3 +615,53 @@ fn list_routes_like_one_route_per_entry() {
         }
     }
 }
+
+/// The same table, in which every regex is tried alone.
+fn without_regex_sets(routes: &[RouteConditions]) -> RouteTable {
+    let mut table = RouteTable::build(routes);
+    let nodes = Arc::make_mut(&mut table.levels[0].any.0);
+    assert!(nodes[0].regex_set.take().is_some());
+    table
+}
+
+#[test]
+fn a_regex_set_changes_no_result() {
+    let parts = ["a", "B", "/", "[ab]+", ".*", "(a|/b)", "é", "%2F", "[^A]", r"\.php", "/?"];
+    let words = ["a", "A", "b", "B", "/", "//", "%2F", "%C3%A9", ".php", ".PHP", ";x", "c"];
+    let mut routed = 0;
+    for seed in 0..test_size(12, 200) {
+        let mut draw = Generator(SplitMix64::new(seed));
+        let mut routes = Vec::new();
+        for _ in 0..20 {
+            let start = draw.one(&["/", "/", "/", "(?!/a)/", "(?i)/"]);
+            let rest: String = (0..3).map(|_| draw.one(&parts)).collect();
+            let mut route = when("", &format!("~{start}[abB]?{rest}"));
+            route.methods.extend((draw.0.below(4) == 0).then(|| "POST".to_owned()));
+            routes.push(route);
+        }
+        // The set follows a change of its list.
+        let table = RouteTable::build(&routes[3..]).updated(&routes[..18]).updated(&routes);
+        let plain = without_regex_sets(&routes);
+
+        for _ in 0..100 {
+            let rest: String = (0..=draw.0.below(3)).map(|_| draw.one(&words)).collect();
+            let request = make_request("a", &format!("/{rest}"));
+            let is_guard = |bypass: PathBypass| bypass.other.is_some_and(|other| other % 3 == 0);
+            let found = table.route(&request, is_guard);
+            assert_eq!(found, plain.route(&request, is_guard), "seed {seed}, {request:?}");
+            assert_eq!(table.find(&request), spec(&routes, &request), "seed {seed}, {request:?}");
+            routed += u64::from(matches!(found, Ok(Some(_))));
+        }
+    }
+    assert!(routed > 100, "{routed}");
+}
+
+#[test]
+fn a_regex_set_skips_the_routes_before_the_match() {
+    let route = |number| when("", &format!(r"~/[a-z]+-{number}/\d+"));
+    let table = RouteTable::build(&(0..1_000).map(route).collect::<Vec<_>>());
+    let root = &table.levels[0].any.0[0];
+
+    assert_eq!(root.regex_candidates(&make_request("a", "/item-990/7")).len(), 10);
+    assert_eq!(root.regex_candidates(&make_request("a", "/item-990/x")).len(), 0);
+}

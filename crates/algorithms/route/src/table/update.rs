@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::ops::Range;
 use std::sync::Arc;
 
+use super::regex_set::{MIN_SET_SIZE, RegexSet};
 use super::{Entry, OrderLevel, PathNode, PathTree, REMOVED, RouteTable};
 use crate::conditions::{Combination, RouteConditions};
 use crate::path::case::caseless_hash;
@@ -44,7 +45,29 @@ impl RouteTable {
         table.has_regex = has_constraints || paths().any(|path| path.regex().is_some());
         table.has_loose_patterns = paths().any(PathPattern::has_capitals_or_final_slash);
         table.has_random = routes.iter().any(|route| route.random_below.is_some());
+        if table.has_regex {
+            table.compile_regex_sets();
+        }
         table
+    }
+
+    /// Compiles the sets of the lists that have changed.
+    fn compile_regex_sets(&mut self) {
+        let Self { routes, entries, levels, .. } = self;
+        let path_of = |entry: &usize| {
+            let Entry { route, combination } = entries[*entry];
+            routes[route].alternative(combination).path
+        };
+        let lacks_set =
+            |node: &PathNode| node.regex.len() >= MIN_SET_SIZE && node.regex_set.is_none();
+
+        let trees = levels.iter_mut().flat_map(OrderLevel::trees_mut);
+        for tree in trees.filter(|tree| tree.0.iter().any(lacks_set)) {
+            for node in Arc::make_mut(&mut tree.0).iter_mut().filter(|node| lacks_set(node)) {
+                let patterns: Option<Vec<_>> = node.regex.iter().map(path_of).collect();
+                node.regex_set = patterns.as_deref().and_then(RegexSet::new).map(Arc::new);
+            }
+        }
     }
 
     fn replace(&mut self, removed: Range<usize>, added: &[&RouteConditions]) {
@@ -106,6 +129,11 @@ fn list_of<'l>(
 }
 
 impl OrderLevel {
+    fn trees_mut(&mut self) -> impl Iterator<Item = &mut PathTree> {
+        let named = self.exact.values_mut().chain(self.below.values_mut());
+        named.chain(&mut self.regex).chain([&mut self.any])
+    }
+
     fn tree_of(&mut self, host: Option<&HostPattern>) -> &mut PathTree {
         match host.map(HostPattern::host) {
             Some(HostMatcher::Exact(name)) => self.exact.entry(name.as_bytes().into()).or_default(),
@@ -150,7 +178,10 @@ impl PathTree {
         }
         let node = &mut nodes[at];
         match end {
-            _ if path.is_some_and(|path| path.regex().is_some()) => &mut node.regex,
+            _ if path.is_some_and(|path| path.regex().is_some()) => {
+                node.regex_set = None;
+                &mut node.regex
+            }
             PathEnd::Here => &mut node.here,
             PathEnd::Slash => &mut node.slash,
             PathEnd::Below => &mut node.below,
