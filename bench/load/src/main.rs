@@ -1,5 +1,5 @@
 //! `cargo xtask bench`: what a request costs, side by side with other proxies. The method is in
-//! `docs/performance.md`.
+//! `bench/README.md`.
 //!
 //! Owns: the rows, the load, and the accounting and report of the results; the stress test; and
 //! `cargo xtask compare`. Never shipped.

@@ -161,6 +161,7 @@ impl Peer {
             // The others need a socket for each flow.
             _ if work.flows > 0 || work.plain_sites > 0 => self.is_ours(),
             _ if work.dsr.is_some() || work.automatic.is_some() => self.is_ours(),
+            _ if work.bandwidth_mbit > 0 && work.workers > 1 => self.is_ours(),
             _ if work.round_trip_ms > 0 => self.is_ours(),
             _ if work.viewers.is_some() || work.distinct_urls => self.is_ours(),
             "rathole" => {
@@ -172,7 +173,7 @@ impl Peer {
             _ if work.tunnel.is_some() => self.is_ours(),
             "pen" => work.tcp || work.udp,
             "nginx" if work.http2_targets => false,
-            "haproxy" if work.cache_on_disk => false,
+            "haproxy" if work.cache_on_disk || work.regex => false,
             // Its built-in compressor has only one level.
             "haproxy" if work.compress.as_ref().is_some_and(|level| level != "fastest") => false,
             "nginx" => !(work.tcp || work.udp) || self.stream_module.is_some(),

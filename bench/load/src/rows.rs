@@ -20,6 +20,9 @@ pub(crate) struct Benchmark {
     pub(crate) about: String,
     #[serde(default)]
     pub(crate) run: RunKind,
+    /// `--write` measures it unless rows are named.
+    #[serde(default)]
+    pub(crate) published: bool,
     /// Replaces `--runs`, for a row whose runs are many and long.
     pub(crate) runs: Option<u32>,
     /// Usually one; several to show how a result scales.
@@ -59,6 +62,7 @@ pub(crate) enum RunKind {
     Distant,
     Paired,
     Balancing,
+    Bandwidth,
 }
 
 /// A goal of the row, evaluated on the medians of Evenkeel.
@@ -96,6 +100,10 @@ pub(crate) struct Workload {
     pub(crate) tunnel: Option<bool>,
     /// Its tunnel has TLS.
     pub(crate) tunnel_tls: bool,
+    /// Its requests can continue in another tunnel.
+    pub(crate) resume_requests: bool,
+    /// The limit for all downloads together, in Mbit/s; 0 for none.
+    pub(crate) bandwidth_mbit: u32,
     /// How many further agents connect, if their memory is measured.
     pub(crate) agents: u32,
     /// The round-trip time of an emulated line between agent and proxy; 0 for no such line.
@@ -180,6 +188,8 @@ pub(crate) struct Workload {
     pub(crate) targets: usize,
     /// Path prefixes that are routed to the pool; 0 for no routing.
     pub(crate) routes: usize,
+    /// Those routes are regular expressions without a literal segment. HAProxy takes no part.
+    pub(crate) regex: bool,
     /// Keys that each of these routes has, in Evenkeel's configuration syntax; other proxies take
     /// no part then, unless there is a `common_policy`.
     pub(crate) policy: Option<String>,
@@ -253,6 +263,8 @@ impl Default for Workload {
             flows: 0,
             tunnel: None,
             tunnel_tls: false,
+            resume_requests: true,
+            bandwidth_mbit: 0,
             agents: 0,
             round_trip_ms: 0,
             paused: 0,
@@ -294,6 +306,7 @@ impl Default for Workload {
             workers: 1,
             targets: 1,
             routes: 0,
+            regex: false,
             policy: None,
             common_policy: None,
             listener_keys: String::new(),

@@ -1,10 +1,10 @@
 //! `cargo xtask bench lines`: how long visitors wait on lines with a delay, a queue and losses. The
-//! method is in `docs/performance.md`.
+//! method is in `bench/README.md`.
 
 mod browser;
 mod client;
 mod line;
-mod origin;
+pub(crate) mod origin;
 mod qpack;
 mod rows;
 mod site;

@@ -9,14 +9,14 @@ use evenkeel_testkit::{MessageReader, ScriptedServer, Stream};
 static PADDING: [u8; 64 << 10] = [b' '; 64 << 10];
 const IMAGE: &str = "<svg xmlns='http://www.w3.org/2000/svg' width='9' height='9'/>";
 
-pub(super) struct Origin {
-    pub(super) server: ScriptedServer,
+pub(crate) struct Origin {
+    pub(crate) server: ScriptedServer,
     /// The query of the page's request for `/report`.
     pub(super) report: Arc<OnceLock<String>>,
 }
 
 impl Origin {
-    pub(super) fn start(page: String) -> Self {
+    pub(crate) fn start(page: String) -> Self {
         let report = Arc::new(OnceLock::new());
         let shared = Arc::clone(&report);
         let server = ScriptedServer::start(move |connection| {

@@ -2,6 +2,7 @@
 
 mod add_site;
 mod balancing;
+pub(crate) mod bandwidth;
 mod bulk;
 pub(crate) mod closed_loop;
 mod dashboards;
@@ -41,6 +42,7 @@ pub(crate) fn measure(run: RunKind, setup: &RunSetup<'_>) -> Result<Sample> {
         RunKind::Reload => reload::measure(setup),
         RunKind::AddSite => add_site::measure(setup),
         RunKind::Balancing => balancing::measure(setup),
+        RunKind::Bandwidth => bandwidth::measure(setup),
         RunKind::Bulk => bulk::measure(setup),
         RunKind::Datagrams => datagrams::measure(setup),
         RunKind::Paced => datagrams::paced(setup),
