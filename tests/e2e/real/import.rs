@@ -180,6 +180,16 @@ fn prove_reports_the_effect_of_a_rule_imported_as_deny() {
 }
 
 #[test]
+#[ignore = "needs haproxy"]
+fn another_spelling_of_a_denied_path_is_named_and_fails_no_proof() {
+    need!("haproxy");
+    let text = "listen web\n mode http\n bind :80\n http-request deny if { path_beg /admin }\n server a a:80\n";
+    let imported = ImportResult::proved("haproxy", text);
+    imported.assert_alike();
+    imported.assert(0, "which some servers read as guarded ones: /ADMIN\n");
+}
+
+#[test]
 fn import_exit_code_shows_whether_the_result_is_usable() {
     ImportResult::new(&["pen", "--", "-r", "80", "a", "b"])
         .assert(0, "the result is valid: 1 listener, 1 pool, 2 targets");

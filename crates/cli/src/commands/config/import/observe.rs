@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use evenkeel_import::{ComparedPool, SampleRequest};
 use evenkeel_tls::{ClientTlsConfig, TlsClient};
+use evenkeel_types::Reason;
 use rustls::{ClientConnection, StreamOwned};
 use socket2::{Domain, Socket, Type};
 
@@ -18,6 +19,7 @@ use super::message::{ECHO_HEADER, IO_TIMEOUT, MAX_BYTES, Message, TARGET_HEADER}
 const DATAGRAM_ATTEMPTS: usize = 5;
 const MAX_BODY_BYTES: usize = 16 << 20;
 
+const REASON_HEADER: &str = "x-evenkeel-reason";
 /// Headers that differ between balancers, or from one request to the next.
 pub(super) const IGNORED_HEADERS: [&str; 9] = [
     "connection",
@@ -28,7 +30,7 @@ pub(super) const IGNORED_HEADERS: [&str; 9] = [
     "server",
     "via",
     "x-request-id",
-    "x-evenkeel-reason",
+    REASON_HEADER,
 ];
 /// Headers that we send by default; compared only if the original sends them too.
 const DEFAULT_HEADERS: [&str; 4] =
@@ -41,6 +43,9 @@ const SENT: &str = "sends the target ";
 pub(super) struct Observation {
     outcome: String,
     details: BTreeMap<String, Vec<String>>,
+    /// Evenkeel has rejected the path, since it differs from a guarded one only in its letter case or
+    /// a final slash.
+    pub(super) is_rejected_spelling: bool,
 }
 
 /// # Errors
@@ -130,8 +135,20 @@ fn by_connection(sample: &SampleRequest, request: &str) -> io::Result<Option<Mes
 
 impl Observation {
     fn new(sample: &SampleRequest, response: Option<Message>) -> Self {
-        let mut observation = Self { outcome: "rejects it".to_owned(), details: BTreeMap::new() };
+        let mut observation = Self {
+            outcome: "rejects it".to_owned(),
+            details: BTreeMap::new(),
+            is_rejected_spelling: false,
+        };
         let Some(Message { start, headers, body }) = response else { return observation };
+
+        let has_other_spelling =
+            sample.path.ends_with('/') || sample.path.contains(|c: char| c.is_ascii_uppercase());
+        let is_bad_target = |(name, value): &(String, String)| {
+            name == REASON_HEADER && value == Reason::BadTarget.as_str()
+        };
+        observation.is_rejected_spelling = has_other_spelling && headers.iter().any(is_bad_target);
+
         let status = start.get(1).map_or("", String::as_str);
         let target =
             headers.iter().find(|(name, _)| name == TARGET_HEADER).map(|(_, target)| target);

@@ -246,7 +246,21 @@ fn compare(
     ours: &[Observation],
 ) -> Result<(), CliError> {
     let all = samples.iter().zip(theirs.iter().zip(ours));
-    let mut different: Vec<_> = all
+    let (stricter, compared): (Vec<_>, Vec<_>) = all.partition(|(_, (theirs, ours))| {
+        ours.is_rejected_spelling && theirs.difference(ours).is_some()
+    });
+    let paths: BTreeSet<&str> = stricter.iter().map(|(sample, _)| &*sample.path).collect();
+    if !paths.is_empty() {
+        let shown: Vec<_> = paths.into_iter().take(MAX_SHOWN).collect();
+        output::eprint(&format!(
+            "only evenkeel rejects these paths, which some servers read as guarded ones: {}\n",
+            output::sanitize(&shown.join(", "))
+        ));
+    }
+
+    let request_count = plural(compared.len(), "request");
+    let mut different: Vec<_> = compared
+        .into_iter()
         .filter_map(|(sample, (theirs, ours))| {
             Some((theirs.is_forwarded() || !ours.is_forwarded(), theirs.difference(ours)?, sample))
         })
@@ -262,7 +276,6 @@ fn compare(
         };
         print_difference(name, &format!("{sample}{more}"), theirs, ours);
     }
-    let request_count = plural(samples.len(), "request");
     if different.is_empty() {
         let forwarded = ours.iter().filter(|seen| seen.is_forwarded()).count();
         output::eprint(&format!(
