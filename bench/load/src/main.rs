@@ -29,6 +29,7 @@ mod rows;
 mod run_setup;
 mod runs;
 mod site;
+mod speed;
 mod stats;
 mod stress;
 mod syscalls;
@@ -52,6 +53,7 @@ use report::summary::RowResults;
 use report::table::PeerResults;
 use rows::{Benchmark, RunKind};
 use run_setup::RunSetup;
+use speed::SpeedLog;
 
 fn main() -> ExitCode {
     let options = Options::parse();
@@ -81,6 +83,8 @@ fn measure(options: &Options) -> Result<()> {
         let place = |row: &Benchmark| options.rows.iter().position(|name| *name == row.name);
         rows.retain(|row| place(row).is_some());
         rows.sort_by_key(place);
+    } else if options.write {
+        rows.retain(|row| row.published);
     }
     for row in rows.iter_mut().filter(|row| options.paired && runs::paired::suits(row)) {
         row.run = RunKind::PairedLoop;
@@ -88,17 +92,30 @@ fn measure(options: &Options) -> Result<()> {
     let peers = peers::find(&options.only, &options.extra)?;
     peers.iter().for_each(|peer| println!("{:<10} {}", peer.name, peer.version));
     let root = template::workspace_root();
-    let page = options.write.then(|| Page::open(&root, &peers, options)).transpose()?;
-    measure_rows(rows, |row| measure_row(row, &peers, options), page.as_ref())
+    let page = options.write.then(|| Page::open(&root, &peers, &options.extra)).transpose()?;
+    measure_rows(rows, |row| measure_row(row, &peers, options), speed::time_loop, page.as_ref())?;
+
+    if options.write && options.rows.is_empty() {
+        let tunnels =
+            lines::tunnels::Options::published(options.extra.clone(), options.runs.into());
+        lines::tunnels::run(&tunnels)?;
+    }
+    Ok(())
 }
 
-/// Measures and prints every row, even if earlier ones fail. The page is written after each row,
-/// so that an interrupted run keeps its results.
+/// Measures and prints every row, even if earlier ones fail. The page is written at the end, and
+/// only if `time_loop` has shown a steady speed.
 fn measure_rows(
     rows: Vec<Benchmark>,
     measure: impl Fn(&Benchmark) -> Result<Vec<PeerResults>>,
+    time_loop: impl Fn() -> Result<f64>,
     page: Option<&Page>,
 ) -> Result<()> {
+    let mut speed = SpeedLog::default();
+    if page.is_some() {
+        speed.add(time_loop()?);
+    }
+
     let mut results: Vec<RowResults> =
         rows.into_iter().map(|row| RowResults { row, entries: Vec::new() }).collect();
     let mut failed = Vec::new();
@@ -117,11 +134,13 @@ fn measure_rows(
         if entries.is_empty() || entries.iter().any(|e| e.error.is_some() || e.errors() > 0) {
             failed.push(row.name.clone());
         }
-        if let Some(page) = page {
-            page.write(&results)?;
+        if page.is_some() {
+            speed.add(time_loop()?);
         }
     }
-    if page.is_some() {
+    if let Some(page) = page {
+        speed.check()?;
+        page.write(&results)?;
         println!("\nwritten to {}", page::PATH);
     }
     ensure!(failed.is_empty(), "rows with failures or errors: {}", failed.join(", "));
@@ -216,16 +235,13 @@ mod tests {
         let path = root.path().join(page::PATH);
         fs::create_dir(root.path().join("docs")).unwrap();
         fs::copy(template::workspace_root().join(page::PATH), &path).unwrap();
-        let options = Options::parse_from(["bench"]);
-        let page = Page::open(root.path(), &[peer("evenkeel")], &options).unwrap();
+        let page = Page::open(root.path(), &[peer("evenkeel")], &[]).unwrap();
         let ends_with = |name: &str, end: &str| {
             let text = fs::read_to_string(&path).unwrap();
             text.lines().any(|line| line.contains(&format!("(`{name}`)")) && line.ends_with(end))
         };
         let good = "| 5.00 | 5.00–5.00 | 0.50 | – |  |";
         let measure = |row: &Benchmark| {
-            // The first row is on the page before the next one starts.
-            assert!(row.name == "http1" || ends_with("http1", good));
             ensure!(row.name != "tcp-bulk", "iperf3 is not installed");
             assert_ne!(row.name, "reload", "a panic in a row");
             let mut entries = vec![entry("evenkeel", 0, &[5.0]), entry("nginx", 0, &[10.0])];
@@ -234,11 +250,33 @@ mod tests {
         };
         let names = ["http1", "tcp-bulk", "reload", "h2", "idle"];
         let rows = names.map(|name| results(name, Vec::new()).row);
-        let error = measure_rows(rows.into(), measure, Some(&page)).unwrap_err();
+        let error = measure_rows(rows.into(), measure, || Ok(1.0), Some(&page)).unwrap_err();
         assert_eq!(error.to_string(), "rows with failures or errors: tcp-bulk, reload, h2");
         let ends = [good, "| not measured |", "| not measured |", "| errors (nginx) |", good];
         for (name, end) in names.into_iter().zip(ends) {
             assert!(ends_with(name, end), "{name}");
+        }
+    }
+
+    #[test]
+    fn nothing_is_published_if_the_speed_varies_by_more_than_a_fifth() {
+        let root = TempDir::new();
+        let path = root.path().join(page::PATH);
+        fs::create_dir(root.path().join("docs")).unwrap();
+
+        for (last_seconds, is_published) in [(1.19, true), (1.21, false), (0.8, false)] {
+            fs::copy(template::workspace_root().join(page::PATH), &path).unwrap();
+            let before = fs::read_to_string(&path).unwrap();
+            let page = Page::open(root.path(), &[peer("evenkeel")], &[]).unwrap();
+            let rows = ["http1", "h2"].map(|name| results(name, Vec::new()).row);
+            let times = std::cell::RefCell::new(vec![last_seconds, 1.0, 1.0]);
+
+            let measure = |_: &Benchmark| Ok(vec![entry("evenkeel", 0, &[5.0])]);
+            let time_loop = || Ok(times.borrow_mut().pop().unwrap());
+            let outcome = measure_rows(rows.into(), measure, time_loop, Some(&page));
+
+            assert_eq!(outcome.is_ok(), is_published, "{last_seconds}");
+            assert_eq!(fs::read_to_string(&path).unwrap() != before, is_published);
         }
     }
 }

@@ -53,7 +53,7 @@ pub(crate) struct Options {
     /// One more run of each peer under strace: system calls per request
     #[arg(long)]
     pub(crate) syscalls: bool,
-    /// Replace all results in docs/performance.md with those of this run
+    /// Replace the results in docs/performance.md; without a ROW, measure all that the page shows
     #[arg(long)]
     pub(crate) write: bool,
     #[command(subcommand)]

@@ -103,7 +103,8 @@ impl Peer {
             // It has no option that prints its version.
             "pen" => output(Command::new("dpkg-query").args(["-W", "-f=pen ${Version}", "pen"]))
                 .unwrap_or("pen".into()),
-            _ => version_line(&run("-v")?),
+            "nginx" => with_tls_library(&run("-V")?),
+            _ => with_tls_library(&run("-vv")?),
         };
         let stream_module = if kind == "nginx" { stream_module(&run("-V")?) } else { None };
         let has_quic = match kind {
@@ -280,6 +281,18 @@ fn stream_module(build: &str) -> Option<String> {
     if has("--with-stream") { Some(String::new()) } else { load }
 }
 
+/// The version of nginx or HAProxy, and that of the TLS library with which it runs.
+fn with_tls_library(printed: &str) -> String {
+    let is_about_library =
+        |line: &&str| line.starts_with("built with ") || line.starts_with("Running on ");
+    let mut lines = printed.lines().filter(is_about_library);
+    let library = lines.find_map(|line| line.rsplit_once("OpenSSL "));
+    match library.and_then(|(_, rest)| rest.split(' ').next()) {
+        Some(number) => format!("{} with OpenSSL {number}", version_line(printed)),
+        None => version_line(printed),
+    }
+}
+
 fn version_line(printed: &str) -> String {
     let line = printed.lines().next().unwrap_or_default().trim_start_matches("nginx version: ");
     line.split(" - http").next().unwrap_or_default().to_owned()
@@ -343,6 +356,18 @@ pub(crate) mod tests {
         assert_eq!(version_line("nginx version: nginx/1.22.1\n"), "nginx/1.22.1");
         let haproxy = "HAProxy version 2.6.12-1 2026/10/17 - https://haproxy.org/\nStatus";
         assert_eq!(version_line(haproxy), "HAProxy version 2.6.12-1 2026/10/17");
+        for (printed, expected) in [
+            (
+                "nginx version: nginx/1.31.1\nbuilt with OpenSSL 3.5.6 7 Apr 2026 (running with OpenSSL 3.6.5 29 Sep 2026)",
+                "nginx/1.31.1 with OpenSSL 3.6.5",
+            ),
+            (
+                "HAProxy version 3.5.0\nRunning on: Linux\nRunning on SSL library version : OpenSSL 3.6.5 29 Sep 2026",
+                "HAProxy version 3.5.0 with OpenSSL 3.6.5",
+            ),
+        ] {
+            assert_eq!(with_tls_library(printed), expected);
+        }
         assert_eq!(stream_module("--with-http --with-stream"), Some(String::new()));
         assert_eq!(stream_module("--with-stream_ssl_module"), None);
         assert_eq!(stream_module(""), None);

@@ -11,6 +11,8 @@ pub(super) enum Line {
     Fibre,
     /// 30 ms, 100 Mbit/s down and 20 up, with a queue of 200 ms
     Home,
+    /// 4 ms, 10 Mbit/s, with a queue of 200 ms
+    Uplink,
     /// 150 ms, 100 Mbit/s
     Far,
     /// 70 ms, 20 Mbit/s down and 5 up, with 1 % loss
@@ -42,6 +44,7 @@ impl Line {
                 queue: Some(Duration::from_millis(200)),
                 ..plain(100, 30)
             },
+            Self::Uplink => LinePlan { queue: Some(Duration::from_millis(200)), ..plain(10, 4) },
             Self::Far => plain(100, 150),
             Self::Mobile => LinePlan { up_mbit_per_second: 5, loss: 0.01, ..plain(20, 70) },
             Self::Bursty => LinePlan { loss_burst_packets: 4.0, ..Self::Mobile.plan(seed) },
@@ -54,7 +57,7 @@ impl Line {
     pub(super) fn bulk_bytes(self) -> usize {
         match self {
             Self::Fibre | Self::Home | Self::Far => 16_000_000,
-            Self::Mobile | Self::Bursty | Self::Slow | Self::Narrow => 1_000_000,
+            Self::Uplink | Self::Mobile | Self::Bursty | Self::Slow | Self::Narrow => 1_000_000,
         }
     }
 }

@@ -7,6 +7,7 @@
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::{self, sleep};
 use std::time::{Duration, Instant};
 
@@ -20,18 +21,23 @@ use super::origin::Origin;
 use super::ssh::{self, SshTunnel};
 use crate::environment::installed;
 use crate::peers::{self, Peer, named_path};
-use crate::report::table;
+use crate::report::page::{Page, Section};
+use crate::report::table::{self, Table};
+use crate::runs::bandwidth;
 use crate::stats::usage::median;
-use crate::template::render;
+use crate::template::{render, workspace_root};
 
-const DATAGRAM_FIGURE: &str = "late or lost datagrams, %";
-const FIGURES: [&str; 5] = [
+const DATAGRAM_FIGURES: [&str; 2] =
+    ["late or lost datagrams, %", "their round trip beside a download, added ms"];
+const FIGURES: [&str; 6] = [
     "quiet POST, ms",
     "page of 30 files, ms",
     "eight downloads, Mbit/s",
-    DATAGRAM_FIGURE,
+    DATAGRAM_FIGURES[0],
+    DATAGRAM_FIGURES[1],
     "connection survives 30 s, %",
 ];
+const DEFAULT_LINES: [Line; 3] = [Line::Uplink, Line::Far, Line::Mobile];
 /// For HTTP and for UDP.
 const BALANCER: SocketAddr = SocketAddr::new(IpAddr::V4(EmulatedLine::FAR), 80);
 const TCP_RELAY: SocketAddr = SocketAddr::new(IpAddr::V4(EmulatedLine::FAR), 81);
@@ -46,7 +52,7 @@ const MAX_DATAGRAM_DELAY: Duration = Duration::from_millis(50);
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The lines to emulate
-    #[arg(long, value_delimiter = ',', default_value = "far,mobile,bursty")]
+    #[arg(long, value_delimiter = ',', value_enum, default_values_t = DEFAULT_LINES)]
     lines: Vec<Line>,
     /// Add or replace a build, such as the last release: evenkeel-previous=PATH; may be repeated
     #[arg(long, value_name = "NAME=PATH", value_parser = named_path)]
@@ -57,9 +63,19 @@ pub(crate) struct Options {
     /// End each run with 30 seconds without a line
     #[arg(long)]
     outage: bool,
+    /// Replace the results in docs/performance.md with those of this run
+    #[arg(long)]
+    write: bool,
 }
 
-/// Prints a table for each line.
+impl Options {
+    /// What `cargo xtask bench --write` measures.
+    pub(crate) fn published(peer: Vec<(String, PathBuf)>, runs: u64) -> Self {
+        Self { lines: DEFAULT_LINES.into(), peer, runs, outage: false, write: true }
+    }
+}
+
+/// Prints one table for all lines.
 ///
 /// # Errors
 /// If a run has failed.
@@ -67,32 +83,53 @@ pub(crate) fn run(options: &Options) -> Result<()> {
     let mut peers = peers::find(&[], &options.peer)?;
     peers.retain(|peer| peer.kind == "evenkeel");
     ensure!(!peers.is_empty(), "there is no build of Evenkeel");
-    println!("Medians of {} runs.", options.runs);
+    let open = || Page::open(&workspace_root(), &peers, &options.peer);
+    let page = options.write.then(open).transpose()?;
 
-    for &line in &options.lines {
-        let mut columns = vec![Column::new(&peers[0], Transport::ListedTarget)];
-        if installed("sshd").is_ok() {
-            columns.push(Column::new(&peers[0], Transport::Ssh));
-        }
-        columns.extend(peers.iter().map(|peer| Column::new(peer, Transport::Agent)));
-        columns.push(Column::new(&peers[0], Transport::AgentWithoutPing));
+    // Timers decide the figures, so the lines are measured at the same time.
+    let measured = thread::scope(|threads| {
+        let peers = &peers;
+        let start = |&line| threads.spawn(move || measure_line(line, peers, options));
+        let runs: Vec<_> = options.lines.iter().map(start).collect();
+        runs.into_iter().map(thread::ScopedJoinHandle::join).collect::<Vec<_>>()
+    });
 
-        for seed in 0..options.runs {
-            for column in &mut columns {
-                let figures = column.measure(line, seed, options.outage)?;
-                column.runs.push(figures);
-            }
-        }
+    let mut results = Table::new();
+    for lines in measured {
+        let lines = lines.map_err(|_| Error::msg("a run has panicked"))??;
+        let heads = usize::from(!results.is_empty());
+        results.extend(lines.into_iter().skip(heads));
+    }
+    println!("Medians of {} runs.\n{}", options.runs, table::text(&results));
 
-        let mut rows = Vec::new();
-        for (index, figure) in FIGURES.iter().enumerate().take(columns[0].runs[0].len()) {
-            let mut cells = vec![("figure", (*figure).to_owned())];
-            cells.extend(columns.iter().map(|column| column.cell(index)));
-            rows.push(cells);
-        }
-        println!("\n{}\n{}", super::name(&line), table::text(&table::with_heads(rows)));
+    if let Some(page) = page {
+        page.write_section(Section::Tunnels, &render("page/tunnels.md", &context! { results })?)?;
     }
     Ok(())
+}
+
+fn measure_line(line: Line, peers: &[Peer], options: &Options) -> Result<Table> {
+    let mut columns = vec![Column::new(&peers[0], Transport::ListedTarget)];
+    if installed("sshd").is_ok() {
+        columns.push(Column::new(&peers[0], Transport::Ssh));
+    }
+    columns.extend(peers.iter().map(|peer| Column::new(peer, Transport::Agent)));
+    columns.push(Column::new(&peers[0], Transport::AgentWithoutPing));
+
+    for seed in 0..options.runs {
+        for column in &mut columns {
+            let figures = column.measure(line, seed, options.outage)?;
+            column.runs.push(figures);
+        }
+    }
+
+    let mut rows = Vec::new();
+    for (index, figure) in FIGURES.iter().enumerate().take(columns[0].runs[0].len()) {
+        let mut cells = vec![("line", super::name(&line)), ("figure", (*figure).to_owned())];
+        cells.extend(columns.iter().map(|column| column.cell(index)));
+        rows.push(cells);
+    }
+    Ok(table::with_heads(rows))
 }
 
 /// How the balancer reaches the server.
@@ -122,12 +159,13 @@ impl<'c> Column<'c> {
         let head = match self.transport {
             Transport::ListedTarget => "listed target",
             Transport::Ssh => "ssh -R",
+            Transport::Agent if self.peer.name == "evenkeel" => "agent",
             Transport::Agent => &self.peer.name,
             Transport::AgentWithoutPing => "without ping",
         };
 
         // ssh does not forward UDP.
-        if self.transport == Transport::Ssh && FIGURES[index] == DATAGRAM_FIGURE {
+        if self.transport == Transport::Ssh && DATAGRAM_FIGURES.contains(&FIGURES[index]) {
             return (head, "–".to_owned());
         }
 
@@ -175,7 +213,10 @@ impl<'c> Column<'c> {
             let bytes = kind.bulk_bytes().max(4_000_000);
             let mbit = bytes as f64 * 8e-6 / download(8, bytes / 8);
 
-            let mut figures = vec![post * 1e3, page * 1e3, mbit, late_datagrams(&game, &plan)?];
+            let late = late_percent(&round_trips(&game)?, &plan);
+            let added = round_trip_beside_download(&game)? - plan.round_trip.as_secs_f64();
+
+            let mut figures = vec![post * 1e3, page * 1e3, mbit, late, added * 1e3];
             if has_outage {
                 figures.push(if survives_outage(&line)? { 100.0 } else { 0.0 });
             }
@@ -212,8 +253,33 @@ fn download(count: usize, bytes: usize) -> f64 {
     begun.elapsed().as_secs_f64()
 }
 
-/// The percentage of a game's datagrams that get no reply in time. Each carries its time of sending.
-fn late_datagrams(server: &UdpSocket, plan: &LinePlan) -> Result<f64> {
+/// The percentage of a game's datagrams that got no reply in time.
+fn late_percent(round_trips: &[Duration], plan: &LinePlan) -> f64 {
+    let limit = plan.round_trip + MAX_DATAGRAM_DELAY;
+    let in_time = round_trips.iter().filter(|time| **time <= limit).count();
+    100.0 * (1.0 - in_time as f64 / f64::from(DATAGRAMS))
+}
+
+/// The median seconds of a game's round trips while one download runs.
+fn round_trip_beside_download(server: &UdpSocket) -> Result<f64> {
+    let bytes = AtomicU64::new(0);
+    let is_done = AtomicBool::new(false);
+    let times = thread::scope(|threads| {
+        let download = threads.spawn(|| bandwidth::download(BALANCER, &bytes, &is_done));
+        sleep(Duration::from_secs(2));
+        let times = round_trips(server);
+
+        is_done.store(true, Relaxed);
+        download.join().map_err(|_| Error::msg("the download has panicked"))??;
+        times
+    })?;
+
+    ensure!(!times.is_empty(), "no datagram was answered");
+    Ok(median(times.iter().map(Duration::as_secs_f64)))
+}
+
+/// The round trips of a game's datagrams that got a reply. Each carries its time of sending.
+fn round_trips(server: &UdpSocket) -> Result<Vec<Duration>> {
     let client = UdpSocket::bind((EmulatedLine::FAR, 0))?;
     client.connect(BALANCER)?;
     for socket in [&client, server] {
@@ -221,8 +287,7 @@ fn late_datagrams(server: &UdpSocket, plan: &LinePlan) -> Result<f64> {
     }
 
     let begun = Instant::now();
-    let max_us = (plan.round_trip + MAX_DATAGRAM_DELAY).as_micros();
-    let mut in_time = 0;
+    let mut times = Vec::new();
     thread::scope(|threads| {
         threads.spawn(|| {
             let mut state = [0; 1000];
@@ -232,18 +297,17 @@ fn late_datagrams(server: &UdpSocket, plan: &LinePlan) -> Result<f64> {
         });
         threads.spawn(|| {
             for _ in 0..DATAGRAMS {
-                let _ = client.send(&begun.elapsed().as_micros().to_be_bytes());
+                let _ = client.send(&begun.elapsed().as_nanos().to_be_bytes());
                 sleep(DATAGRAM_INTERVAL);
             }
         });
 
-        let mut sent_us = [0; 16];
-        while client.recv(&mut sent_us).is_ok() {
-            in_time +=
-                u32::from(begun.elapsed().as_micros() - u128::from_be_bytes(sent_us) <= max_us);
+        let mut sent_ns = [0; 16];
+        while client.recv(&mut sent_ns).is_ok() {
+            times.push(begun.elapsed() - Duration::from_nanos_u128(u128::from_be_bytes(sent_ns)));
         }
     });
-    Ok(100.0 * f64::from(DATAGRAMS - in_time) / f64::from(DATAGRAMS))
+    Ok(times)
 }
 
 fn survives_outage(line: &EmulatedLine) -> Result<bool> {

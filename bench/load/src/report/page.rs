@@ -1,4 +1,4 @@
-//! Replaces the generated part of `docs/performance.md` with the results of one invocation.
+//! Replaces the generated parts of `docs/performance.md` with the results of one invocation.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,6 @@ use serde::Serialize;
 
 use crate::environment::output;
 use crate::machine;
-use crate::options::Options;
 use crate::peers::Peer;
 use crate::report::command_line::command;
 use crate::report::summary::{self, RowResults, Summary};
@@ -19,8 +18,23 @@ use crate::template::render;
 
 /// The page, relative to the root of the workspace.
 pub(crate) const PATH: &str = "docs/performance.md";
-const BEGIN_MARKER: &str = "<!-- bench:results -->";
-const END_MARKER: &str = "<!-- /bench:results -->";
+
+/// A generated part of the page.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Section {
+    Results,
+    Tunnels,
+}
+
+impl Section {
+    /// The lines before and after it.
+    const fn markers(self) -> [&'static str; 2] {
+        match self {
+            Self::Results => ["<!-- bench:results -->", "<!-- /bench:results -->"],
+            Self::Tunnels => ["<!-- bench:tunnels -->", "<!-- /bench:tunnels -->"],
+        }
+    }
+}
 
 /// The page that an invocation writes to.
 #[derive(Debug)]
@@ -47,14 +61,14 @@ impl Page {
     ///
     /// # Errors
     /// If the page lacks its markers, or no peer is a build of Evenkeel.
-    pub(crate) fn open(root: &Path, peers: &[Peer], options: &Options) -> Result<Self> {
+    pub(crate) fn open(root: &Path, peers: &[Peer], given: &[(String, PathBuf)]) -> Result<Self> {
         let path = root.join(PATH);
-        replace(&fs::read_to_string(&path).context(PATH)?, "")?;
+        replace(&fs::read_to_string(&path).context(PATH)?, Section::Results, "")?;
         let ours = peers.iter().find(|peer| peer.name == "evenkeel");
         let ours = ours.or_else(|| peers.iter().find(|peer| peer.is_ours()));
         let ours = ours.context("--write needs Evenkeel among the peers")?.clone();
         let mut commit = commit(root).unwrap_or_else(|_| "unknown".to_owned());
-        if options.extra.iter().any(|(name, _)| *name == ours.name) {
+        if given.iter().any(|(name, _)| *name == ours.name) {
             commit += "; the Evenkeel binary was given with `--peer` and may be of another commit";
         }
         let run = RunInfo {
@@ -77,12 +91,9 @@ impl Page {
         if let Some(values) = results.iter().find_map(super::balancing::values) {
             let guide = self.path.with_file_name("guides/algorithms.md");
             let table = render("page/balancing.md", &values)?;
-            let table = format!(
-                "{}\n\n{}",
-                table.trim(),
-                render("page/run.md", &context! { run => run.clone() })?
-            );
-            fs::write(&guide, replace(&fs::read_to_string(&guide)?, &table)?)?;
+            let table =
+                format!("{}\n\n{}", table.trim(), render("page/run.md", &context! { run })?);
+            fs::write(&guide, replace(&fs::read_to_string(&guide)?, Section::Results, &table)?)?;
             fs::write(
                 guide.with_file_name("balancing.svg"),
                 render("page/balancing.svg", &values)?,
@@ -94,9 +105,17 @@ impl Page {
         }
         let Summary { peers, lines } = summary::of(results, &self.ours);
         let table = render("page/results.md", &context! { peers, lines })?;
-        let generated =
-            format!("{}\n\n{}", table.trim(), render("page/run.md", &context! { run })?);
-        let page = replace(&fs::read_to_string(&self.path).context(PATH)?, &generated)?;
+        self.write_section(Section::Results, &table)
+    }
+
+    /// Replaces a section with this table and the description of the run.
+    ///
+    /// # Errors
+    /// If the page cannot be read or written, or lacks the section's markers.
+    pub(crate) fn write_section(&self, section: Section, table: &str) -> Result<()> {
+        let run = render("page/run.md", &context! { run => Value::from(Serde(&self.run)) })?;
+        let generated = format!("{}\n\n{run}", table.trim());
+        let page = replace(&fs::read_to_string(&self.path).context(PATH)?, section, &generated)?;
         fs::write(&self.path, page).context(PATH)
     }
 }
@@ -118,16 +137,18 @@ fn version(peer: &Peer) -> String {
 }
 
 /// The page with `generated` between its markers.
-fn replace(page: &str, generated: &str) -> Result<String> {
+fn replace(page: &str, section: Section, generated: &str) -> Result<String> {
+    let [begin, end] = section.markers();
     let missing = |marker| format!("{PATH} lacks the marker {marker}");
-    let (before, rest) = page.split_once(BEGIN_MARKER).with_context(|| missing(BEGIN_MARKER))?;
-    let (_, after) = rest.split_once(END_MARKER).with_context(|| missing(END_MARKER))?;
-    Ok(format!("{before}{BEGIN_MARKER}\n\n{}\n\n{END_MARKER}{after}", generated.trim()))
+    let (before, rest) = page.split_once(begin).with_context(|| missing(begin))?;
+    let (_, after) = rest.split_once(end).with_context(|| missing(end))?;
+    Ok(format!("{before}{begin}\n\n{}\n\n{end}{after}", generated.trim()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::options::Options;
     use crate::peers::tests::peer;
     use crate::report::command_line::command;
     use crate::report::summary::tests::results;
@@ -135,6 +156,9 @@ mod tests {
     use crate::template::workspace_root;
     use clap::Parser;
     use evenkeel_testkit::{TempDir, need};
+
+    const BEGIN_MARKER: &str = Section::Results.markers()[0];
+    const END_MARKER: &str = Section::Results.markers()[1];
 
     /// A workspace with nothing but a page.
     fn workspace(page: &str) -> TempDir {
@@ -145,7 +169,7 @@ mod tests {
     }
 
     fn open(root: &Path, peers: &[Peer], line: &str) -> Result<Page> {
-        Page::open(root, peers, &Options::parse_from(line.split(' ')))
+        Page::open(root, peers, &Options::parse_from(line.split(' ')).extra)
     }
 
     #[test]
@@ -204,10 +228,12 @@ After.
     }
 
     #[test]
-    fn the_page_has_one_generated_part_and_no_goals() {
+    fn the_page_is_short_and_has_its_generated_parts_and_no_goals() {
         let page = fs::read_to_string(workspace_root().join(PATH)).unwrap();
         let markers: Vec<&str> = page.lines().filter(|line| line.contains("bench:")).collect();
-        assert_eq!(markers, [BEGIN_MARKER, END_MARKER]);
+        assert_eq!(markers, [Section::Results.markers(), Section::Tunnels.markers()].concat());
+        let words = page.split_whitespace().filter(|word| *word != "|").count();
+        assert!(words <= 2_500, "{words} words");
         assert!(!page.contains("MISSED") && !page.contains(".svg"));
     }
 
