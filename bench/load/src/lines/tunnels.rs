@@ -213,10 +213,14 @@ impl<'c> Column<'c> {
             let bytes = kind.bulk_bytes().max(4_000_000);
             let mbit = bytes as f64 * 8e-6 / download(8, bytes / 8);
 
-            let late = late_percent(&round_trips(&game)?, &plan);
-            let added = round_trip_beside_download(&game)? - plan.round_trip.as_secs_f64();
-
-            let mut figures = vec![post * 1e3, page * 1e3, mbit, late, added * 1e3];
+            let mut figures = vec![post * 1e3, page * 1e3, mbit];
+            if is_ssh {
+                figures.extend(DATAGRAM_FIGURES.map(|_| f64::NAN));
+            } else {
+                figures.push(late_percent(&round_trips(&game)?, &plan));
+                let added = round_trip_beside_download(&game)? - plan.round_trip.as_secs_f64();
+                figures.push(added * 1e3);
+            }
             if has_outage {
                 figures.push(if survives_outage(&line)? { 100.0 } else { 0.0 });
             }
