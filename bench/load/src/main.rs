@@ -119,8 +119,7 @@ fn measure_rows(
     let mut results: Vec<RowResults> =
         rows.into_iter().map(|row| RowResults { row, entries: Vec::new() }).collect();
     let mut failed = Vec::new();
-    for index in 0..results.len() {
-        let RowResults { row, entries } = &mut results[index];
+    for RowResults { row, entries } in &mut results {
         println!("\n{}: {}\n{}", row.name, row.title, row.about);
         match catch_panic(|| measure(row)) {
             Ok(measured) => {

@@ -6,6 +6,7 @@
 use std::fmt;
 use std::sync::Arc;
 
+use evenkeel_types::Regex;
 use regex_automata::hybrid::dfa::{Cache, DFA};
 use regex_automata::nfa::thompson::{self, WhichCaptures};
 use regex_automata::util::pool::Pool;
@@ -43,7 +44,7 @@ impl RegexSet {
             texts.push(pattern.own_regex()?.compiled_text());
         }
         let lower_case = patterns.iter().filter_map(|pattern| pattern.lower_case_regex());
-        texts.extend(lower_case.map(|regex| regex.compiled_text()));
+        texts.extend(lower_case.map(Regex::compiled_text));
 
         let config = DFA::config()
             .cache_capacity(MAX_CACHE_BYTES)
