@@ -1,8 +1,12 @@
 //! The target behind each proxy. `/SIZE/NAME` has that many bytes, and `/` is the browser's page.
 
-use std::io::Write;
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
+use anyhow::Result;
 use evenkeel_testkit::{MessageReader, ScriptedServer, Stream};
 
 /// Spaces are a valid style sheet and a valid script, and may follow an SVG image.
@@ -27,6 +31,24 @@ impl Origin {
         });
         Self { server, report }
     }
+}
+
+/// A download that does not end before `is_done` is set. Adds what arrives to `bytes`.
+pub(crate) fn endless_download(
+    address: SocketAddr,
+    bytes: &AtomicU64,
+    is_done: &AtomicBool,
+) -> Result<()> {
+    let mut stream = TcpStream::connect(address)?;
+    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
+    stream.write_all(b"GET /4000000000/download HTTP/1.1\r\nhost: a\r\n\r\n")?;
+
+    let mut space = [0; 4096];
+    while !is_done.load(Relaxed) {
+        stream.read_exact(&mut space)?;
+        bytes.fetch_add(space.len() as u64, Relaxed);
+    }
+    Ok(())
 }
 
 /// Returns `None` when the connection has ended.

@@ -17,13 +17,12 @@ use evenkeel_testkit::{Client, EmulatedLine, ExternalProcess, LinePlan, ReadyChe
 use minijinja::context;
 
 use super::line::Line;
-use super::origin::Origin;
+use super::origin::{Origin, endless_download};
 use super::ssh::{self, SshTunnel};
 use crate::environment::installed;
 use crate::peers::{self, Peer, named_path};
 use crate::report::page::{Page, Section};
 use crate::report::table::{self, Table};
-use crate::runs::bandwidth;
 use crate::stats::usage::median;
 use crate::template::{render, workspace_root};
 
@@ -269,7 +268,7 @@ fn round_trip_beside_download(server: &UdpSocket) -> Result<f64> {
     let bytes = AtomicU64::new(0);
     let is_done = AtomicBool::new(false);
     let times = thread::scope(|threads| {
-        let download = threads.spawn(|| bandwidth::download(BALANCER, &bytes, &is_done));
+        let download = threads.spawn(|| endless_download(BALANCER, &bytes, &is_done));
         sleep(Duration::from_secs(2));
         let times = round_trips(server);
 

@@ -1,7 +1,6 @@
 //! An API beside five downloads, on an uplink that a bandwidth limit should keep free.
 
-use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread::{scope, sleep};
 use std::time::{Duration, Instant};
@@ -9,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Error, Result};
 use evenkeel_testkit::{Client, EmulatedLine, LinePlan};
 
-use crate::lines::origin::Origin;
+use crate::lines::origin::{Origin, endless_download};
 use crate::run_setup::RunSetup;
 use crate::stats::histogram::LatencyHistogram;
 use crate::stats::usage::{Sample, cpu_us};
@@ -44,26 +43,12 @@ pub(super) fn measure(setup: &RunSetup<'_>) -> Result<Sample> {
     })
 }
 
-/// A download that does not end before `is_done` is set. Adds what arrives to `bytes`.
-pub(crate) fn download(address: SocketAddr, bytes: &AtomicU64, is_done: &AtomicBool) -> Result<()> {
-    let mut stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(Duration::from_secs(60)))?;
-    stream.write_all(b"GET /4000000000/download HTTP/1.1\r\nhost: a\r\n\r\n")?;
-
-    let mut space = [0; 4096];
-    while !is_done.load(Relaxed) {
-        stream.read_exact(&mut space)?;
-        bytes.fetch_add(space.len() as u64, Relaxed);
-    }
-    Ok(())
-}
-
 fn run_clients(address: SocketAddr, proxy: u32, limit_mbit: f64) -> Result<Sample> {
     let bytes = AtomicU64::new(0);
     let is_done = AtomicBool::new(false);
 
     scope(|threads| {
-        let start = |_| threads.spawn(|| download(address, &bytes, &is_done));
+        let start = |_| threads.spawn(|| endless_download(address, &bytes, &is_done));
         let downloads: Vec<_> = (0..DOWNLOADS).map(start).collect();
         sleep(WARMUP);
 

@@ -2,7 +2,7 @@
 
 mod add_site;
 mod balancing;
-pub(crate) mod bandwidth;
+mod bandwidth;
 mod bulk;
 pub(crate) mod closed_loop;
 mod dashboards;
