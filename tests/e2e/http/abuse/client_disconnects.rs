@@ -238,9 +238,10 @@ fn rule_09_connection_churn_leaks_nothing() {
             client.reset();
         }
     }
-    // Threads are counted before any call of the admin API, which may start a temporary one.
+    // Temporary threads, such as the one that checks files, may run at any moment. Those for calls of
+    // the admin API stay for ten seconds, so the calls come afterwards.
     Client::connect(proxy.web()).assert_usable();
-    assert!(proxy.threads() <= threads, "{} threads instead of {threads}", proxy.threads());
+    wait_until("all threads back", 3 * WAIT_TIMEOUT, || proxy.threads() <= threads);
 
     proxy.admin.assert_idle();
     wait_until("all descriptors back", WAIT_TIMEOUT, || proxy.fd_count() <= descriptors + 8);
