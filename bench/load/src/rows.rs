@@ -100,7 +100,7 @@ pub(crate) struct Workload {
     pub(crate) tunnel: Option<bool>,
     /// Its tunnel has TLS.
     pub(crate) tunnel_tls: bool,
-    /// Its requests can continue in another tunnel.
+    /// Requests through the agent can continue in another tunnel.
     pub(crate) resume_requests: bool,
     /// The limit for all downloads together, in Mbit/s; 0 for none.
     pub(crate) bandwidth_mbit: u32,
@@ -188,7 +188,7 @@ pub(crate) struct Workload {
     pub(crate) targets: usize,
     /// Path prefixes that are routed to the pool; 0 for no routing.
     pub(crate) routes: usize,
-    /// Those routes are regular expressions without a literal segment. HAProxy takes no part.
+    /// The `routes` are regular expressions without a literal segment. HAProxy takes no part.
     pub(crate) regex: bool,
     /// Keys that each of these routes has, in Evenkeel's configuration syntax; other proxies take
     /// no part then, unless there is a `common_policy`.

@@ -93,7 +93,7 @@ pub struct RecordedRequest {
     /// Method and path as the target gets them, without the query; null for TCP, or if they are no
     /// longer known.
     pub request: Option<String>,
-    /// Its pool; empty for a response of the route itself, such as a file.
+    /// The request's pool; empty for a response of the route itself, such as a file.
     pub pool: String,
     /// The target that was tried last; null if none was.
     pub target: Option<String>,

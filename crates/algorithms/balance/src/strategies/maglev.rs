@@ -110,7 +110,7 @@ impl PreferenceList {
     }
 
     /// Takes the next free entry on the list, and returns it with the number of entries examined.
-    /// It terminates if any entry is free, because the list has them all.
+    /// The search ends if any entry is free, because the list contains every entry.
     fn claim(&mut self, taken: &mut [u64]) -> (usize, u64) {
         let mut next = self.next;
         let mut examined = 0;

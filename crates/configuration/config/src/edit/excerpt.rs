@@ -71,12 +71,12 @@ impl Excerpt {
         }
     }
 
-    /// Its text in the file that it was found in.
+    /// Returns the excerpt's text. `file` must be the text in which the excerpt was found.
     pub fn text<'t>(&self, file: &'t str) -> &'t str {
         &file[self.0.clone()]
     }
 
-    /// That file with another text in place of the excerpt.
+    /// Returns `file` with `text` in place of the excerpt.
     pub fn replace(&self, file: &str, text: &str) -> String {
         [&file[..self.0.start], text, &file[self.0.end..]].concat()
     }

@@ -45,7 +45,7 @@ pub(super) trait Guess {
     fn verify(&self) -> bool;
 }
 
-/// A guess that has missed the cache.
+/// A password attempt that was not in the cache of verified passwords.
 pub(super) struct Miss<G: ?Sized> {
     is_charged: bool,
     guess: G,
