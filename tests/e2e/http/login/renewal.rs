@@ -80,6 +80,29 @@ fn a_user_who_leaves_the_group_loses_access() {
 }
 
 #[test]
+fn the_userinfo_updates_the_claims_after_a_refresh_without_an_id_token() {
+    for groups in [json!(["guests"]), json!(null)] {
+        let world = world();
+        let editor = json!({ "groups": ["editors"] });
+        world.provider.edit(json!({ "claims": { "groups": null }, "userinfo": editor }));
+        let mut browser = world.logged_in();
+
+        // The address stays, although only the first ID token had it.
+        world.provider.edit(json!({ "response": { "id_token": null }, "userinfo": editor }));
+        let before = renewals(&world);
+        repeat_until("two renewals", || {
+            assert_eq!(browser.fetch("/").status, 200);
+            renewals(&world) > before + 1
+        });
+        assert_eq!(world.seen("x-user").as_deref(), Some("anna@a.test"));
+
+        let userinfo = json!({ "groups": groups });
+        world.provider.edit(json!({ "response": { "id_token": null }, "userinfo": userinfo }));
+        wait_for_status(&mut browser, 403);
+    }
+}
+
+#[test]
 fn a_refused_userinfo_ends_the_session_only_if_it_has_worked_before() {
     let world = world();
     let mut described = world.logged_in();

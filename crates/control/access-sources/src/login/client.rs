@@ -308,7 +308,7 @@ impl ProviderClient {
     }
 
     /// A browser sends the cookie to all ports of the host, so all listeners count.
-    fn rules_of(&self, host: &str) -> Vec<Arc<RouteLogin>> {
+    pub(super) fn rules_of(&self, host: &str) -> Vec<Arc<RouteLogin>> {
         let snapshot = self.names.registry().snapshot();
         let routes = snapshot.config.listeners.iter().flat_map(|listener| listener.routes());
         routes
@@ -337,7 +337,11 @@ impl ProviderClient {
         self.send("GET", endpoint, &[("authorization", &bearer)], Bytes::new(), TIMEOUT).await
     }
 
-    async fn userinfo(&self, endpoint: &str, tokens: &Tokens) -> Result<Bytes, LoginError> {
+    pub(super) async fn userinfo(
+        &self,
+        endpoint: &str,
+        tokens: &Tokens,
+    ) -> Result<Bytes, LoginError> {
         let reply = self.request_userinfo(endpoint, tokens).await?;
         let reason = match reply.status {
             200 if reply.body.starts_with(JWT_PREFIX) => {

@@ -54,6 +54,10 @@ impl ProviderClient {
         tokens: &Tokens,
         record: &SessionRecord,
     ) -> Option<Session> {
+        if !tokens.has_id_token() {
+            return self.with_new_userinfo(metadata, tokens, record).await;
+        }
+
         let identity = self.verify(metadata, tokens, None).await.ok()?;
         if !record.session.grant.as_ref()?.is_for(&identity) {
             return None;
@@ -61,5 +65,25 @@ impl ProviderClient {
 
         let issued = record.session.issued();
         self.session_of(metadata, tokens, identity, &record.host, issued).await.ok()
+    }
+
+    async fn with_new_userinfo(
+        &self,
+        metadata: &Metadata,
+        tokens: &Tokens,
+        record: &SessionRecord,
+    ) -> Option<Session> {
+        let body = self.userinfo(metadata.userinfo_endpoint.as_ref()?, tokens).await.ok()?;
+        let mut identity = record.session.grant.as_ref()?.identity();
+        identity.add_userinfo(&body).ok()?;
+
+        let mut described = Session::new(&identity, record.session.issued());
+        for rule in self.rules_of(&record.host) {
+            rule.prepare(&identity, &mut described);
+        }
+
+        let mut session = record.session.clone();
+        session.update_from_userinfo(described);
+        Some(session)
     }
 }

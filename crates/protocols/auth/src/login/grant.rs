@@ -77,6 +77,11 @@ impl Grant {
         Duration::from_secs(self.expires)
     }
 
+    /// Its user, without any other claim than `sub`.
+    pub fn identity(&self) -> Identity {
+        Identity::of_subject(&self.subject)
+    }
+
     /// Whether it belongs to this user.
     pub fn is_for(&self, identity: &Identity) -> bool {
         identity.text("sub") == Some(&self.subject)

@@ -32,6 +32,12 @@ impl Identity {
         Self::new(Claims::parse(claims.to_string().as_bytes()).unwrap_or_default())
     }
 
+    /// A user of whom only the `sub` is known.
+    pub(super) fn of_subject(subject: &str) -> Self {
+        let claims = json!({ "sub": subject });
+        Self::new(Claims::parse(claims.to_string().as_bytes()).unwrap_or_default())
+    }
+
     /// Adds the response of the userinfo endpoint (Core §5.3.2).
     ///
     /// # Errors
@@ -71,6 +77,11 @@ impl Identity {
 
     pub(super) fn has_unverified_email(&self) -> bool {
         !self.has(EMAIL) && self.text(EMAIL).is_some()
+    }
+
+    /// Whether only the userinfo endpoint has sent this claim.
+    pub(super) fn is_from_userinfo(&self, claim: &str) -> bool {
+        self.source_of(claim).is_some_and(|source| !std::ptr::eq(source, &raw const self.token))
     }
 
     /// The first that has this claim.

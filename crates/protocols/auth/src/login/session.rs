@@ -5,7 +5,7 @@
 //! that the session cannot decide makes the user log in again.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use evenkeel_types::Reason;
@@ -37,6 +37,9 @@ pub struct Session {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     subject: Option<String>,
     claims: BTreeMap<String, KeptClaim>,
+    /// The names of the claims that the userinfo endpoint has sent.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    userinfo: BTreeSet<String>,
     /// The hash of the scopes that were requested, if a claim is missing.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     scopes: Option<u32>,
@@ -75,8 +78,15 @@ impl Session {
     /// A session without claims. `now` is the time since the Unix epoch.
     pub fn new(identity: &Identity, now: Duration) -> Self {
         let name = identity.name().chars().take(MAX_NAME_CHARS).collect();
-        let claims = BTreeMap::new();
-        Self { issued: now.as_secs(), name, subject: None, claims, scopes: None, grant: None }
+        Self {
+            issued: now.as_secs(),
+            name,
+            subject: None,
+            claims: BTreeMap::new(),
+            userinfo: BTreeSet::new(),
+            scopes: None,
+            grant: None,
+        }
     }
 
     /// When the user has logged in, since the Unix epoch.
@@ -99,6 +109,7 @@ impl Session {
 
     /// Keeps a claim with all its values.
     pub fn keep(&mut self, identity: &Identity, claim: &str) {
+        self.note_source(identity, claim);
         self.claims.insert(claim.to_owned(), KeptClaim::whole(identity, claim));
     }
 
@@ -110,6 +121,7 @@ impl Session {
         rule: &str,
         matches: &dyn Fn(&str) -> bool,
     ) {
+        self.note_source(identity, claim);
         let whole = KeptClaim::whole(identity, claim);
         let first = match whole.bytes() {
             ..=MAX_WHOLE_BYTES => whole.clone(),
@@ -125,6 +137,17 @@ impl Session {
         match whole.values().iter().find(|value| matches(value)) {
             Some(value) => values.push(value.clone()),
             None => rules.push(hash(rule)),
+        }
+    }
+
+    /// Takes the claims of a session that was made from the userinfo alone. A claim that the userinfo
+    /// lacks is lost if it came from there, and stays if it came from an ID token.
+    pub fn update_from_userinfo(&mut self, newer: Self) {
+        self.userinfo.extend(newer.userinfo);
+        for (claim, kept) in newer.claims {
+            if self.userinfo.contains(&claim) {
+                self.claims.insert(claim, kept);
+            }
         }
     }
 
@@ -218,6 +241,12 @@ impl Session {
     /// `None` unless it was sealed for this place. It may have expired.
     pub fn open(keys: &SealingKeys, binding: Binding<'_>, cookie: &str) -> Option<Self> {
         keys.open(PURPOSE, binding, cookie)
+    }
+
+    fn note_source(&mut self, identity: &Identity, claim: &str) {
+        if identity.is_from_userinfo(claim) {
+            self.userinfo.insert(claim.to_owned());
+        }
     }
 
     pub(super) fn forget_token(&mut self) {

@@ -28,6 +28,7 @@ pub struct TokenRequest {
 pub struct Tokens {
     /// For the userinfo endpoint. It fits into a header.
     pub access_token: String,
+    /// Empty after a refresh that has brought none (Core §12.2).
     id_token: String,
     /// The refresh token, if there is one.
     pub terms: GrantTerms,
@@ -35,7 +36,7 @@ pub struct Tokens {
 
 /// The provider's response to a refresh token.
 pub enum Refresh {
-    /// The user is still welcome. There are no tokens without a new ID token (Core §12.2).
+    /// The user is still welcome. There are no tokens if the access token cannot be used.
     Granted(GrantTerms, Option<Tokens>),
     /// The provider no longer accepts the token.
     Refused,
@@ -98,17 +99,24 @@ impl Tokens {
             return Err(rejection(status, text("error"), text("error_description")));
         }
 
-        let required = |name| {
-            let missing = || LoginError::invalid(format!("its token endpoint sends no `{name}`"));
-            text(name).ok_or_else(missing)
-        };
-        let (id_token, access_token) = (required("id_token")?, required("access_token")?);
-        if !required("token_type")?.eq_ignore_ascii_case("bearer")
+        required(&members, "id_token")?;
+        Self::of(&members)
+    }
+
+    /// Whether there is an ID token to [`verify`](Self::verify).
+    pub fn has_id_token(&self) -> bool {
+        !self.id_token.is_empty()
+    }
+
+    fn of(members: &Claims) -> Result<Self, LoginError> {
+        let id_token = member(members, "id_token").unwrap_or_default();
+        let access_token = required(members, "access_token")?;
+        if !required(members, "token_type")?.eq_ignore_ascii_case("bearer")
             || !access_token.bytes().all(|byte| byte.is_ascii_graphic())
         {
             return Err(LoginError::invalid("its access token is no bearer token"));
         }
-        let terms = terms_of(&members);
+        let terms = terms_of(members);
         Ok(Self { access_token: access_token.to_owned(), id_token: id_token.to_owned(), terms })
     }
 
@@ -180,7 +188,7 @@ impl Refresh {
         let members = Claims::parse(body).unwrap_or_default();
         let error = member(&members, "error");
         if status == 200 && error.is_none() && member(&members, "access_token").is_some() {
-            return Ok(Self::Granted(terms_of(&members), Tokens::parse(status, body).ok()));
+            return Ok(Self::Granted(terms_of(&members), Tokens::of(&members).ok()));
         }
 
         // Providers refuse with many words besides `invalid_grant`, so the others are listed.
@@ -197,6 +205,11 @@ impl Refresh {
 
 fn member<'m>(members: &'m Claims, name: &str) -> Option<&'m str> {
     members.get(name)?.as_str().filter(|text| !text.is_empty())
+}
+
+fn required<'m>(members: &'m Claims, name: &str) -> Result<&'m str, LoginError> {
+    let missing = || LoginError::invalid(format!("its token endpoint sends no `{name}`"));
+    member(members, name).ok_or_else(missing)
 }
 
 fn terms_of(members: &Claims) -> GrantTerms {
