@@ -2,7 +2,7 @@
 
 use evenkeel_testkit::{Client, Config, Origin};
 
-use super::helpers::{bearer, get, received, token, with_jwt};
+use super::helpers::{PASSWORD, USERS, bearer, get, received, token, with_jwt, with_routes};
 use crate::support::start;
 
 #[test]
@@ -41,6 +41,17 @@ fn an_optional_token_is_verified_however_it_follows_the_scheme() {
         let field = format!("authorization: {scheme}{}", token("forged"));
         assert_eq!(get(&proxy, "/", &[&field]).status, 401, "{scheme}");
     }
+}
+
+#[test]
+fn an_optional_token_does_not_make_the_password_optional() {
+    let origin = Origin::start("a");
+    let guards = format!("basic_auth.users = '{USERS}'\njwt.optional = true");
+    let proxy = start(with_routes(with_jwt(&origin, ""), &[("/both", &guards)]));
+
+    assert_eq!(get(&proxy, "/both", &[]).status_and_reason(), (401, "credentials-missing"));
+    assert_eq!(get(&proxy, "/both", &[PASSWORD]).status, 200);
+    assert_eq!(get(&proxy, "/both", &[&bearer("anna")]).status, 200);
 }
 
 #[test]

@@ -37,6 +37,10 @@ impl Schemes {
         }
     }
 
+    pub(super) fn has_passwords(&self) -> bool {
+        self.passwords
+    }
+
     pub(super) fn has_alternative_to_login(&self) -> bool {
         self.passwords || self.tokens.is_some()
     }

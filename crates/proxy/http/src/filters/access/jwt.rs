@@ -54,7 +54,9 @@ impl Jwt {
         };
         remove_other_tokens(head, &config.from, token);
         let Some(token) = token else {
-            return if config.is_optional { Ok(None) } else { Err(Reason::CredentialsMissing) };
+            // Beside `basic_auth`, the token is only an alternative to the password.
+            let needs_none = config.is_optional && !self.schemes.has_passwords();
+            return if needs_none { Ok(None) } else { Err(Reason::CredentialsMissing) };
         };
         let token = std::str::from_utf8(token).map_err(|_| Reason::TokenMalformed)?;
         let verified = ctx.parse_ctx.worker.verify(&self.tokens, token);
