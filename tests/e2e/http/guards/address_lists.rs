@@ -450,3 +450,15 @@ fn a_list_that_loses_most_entries_is_followed_with_a_warning() {
         assert_eq!([LISTED, OTHER].map(|client| is_listed(&proxy, client)), [false, true]);
     }
 }
+
+#[test]
+fn a_listener_rejects_further_requests_of_a_client_that_it_now_denies() {
+    let origin = Origin::start("a");
+    let config = Config::http().target(&origin);
+    let proxy = start(&config);
+    let mut client = Client::connect(proxy.web());
+    assert_eq!(client.get("/").status, 200);
+
+    proxy.reload(config.listener("deny = '127.0.0.0/8'"));
+    assert_eq!(client.get("/").status_and_reason(), (403, "address-denied"));
+}

@@ -24,6 +24,12 @@ impl AccessList {
         self.allow.as_ref().is_none_or(|groups| AddressGroup::any_has(groups, ip))
     }
 
+    /// Whether it has no rule, and so admits everyone.
+    #[inline]
+    pub fn is_empty(&self) -> bool {
+        self.deny.is_empty() && self.allow.is_none()
+    }
+
     /// The entries of both `allow` and `deny`.
     pub fn groups(&self) -> impl Iterator<Item = &AddressGroup> {
         self.allow.iter().flatten().chain(&self.deny)

@@ -61,6 +61,11 @@ fn route(
     if challenge_response(worker, target).is_some() {
         return RouteMatch::Challenge;
     }
+    // The rules or their lists may have changed since the connection was accepted.
+    let access = &view.config.access;
+    if !access.is_empty() && !access.admits(parse_ctx.client.ip()) {
+        return RouteMatch::Reject(Reason::AddressDenied);
+    }
     if worker.bans.contains(&view.config, client) {
         return RouteMatch::Reject(Reason::ClientBanned);
     }
