@@ -87,13 +87,26 @@ impl Browser {
     /// Only without `tls`.
     #[track_caller]
     pub fn open_websocket(&self) -> OpenSocket {
-        let fields = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
+        self.open_websocket_with("")
+    }
+
+    /// With further fields in the handshake.
+    #[track_caller]
+    pub fn open_websocket_with(&self, fields: &str) -> OpenSocket {
+        let upgrade = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
                       sec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n";
+        let mut stream = self.begin_request(&format!("{upgrade}{fields}"));
+        assert_eq!(read_response(&mut stream, "GET").unwrap().status, 101);
+        OpenSocket(stream)
+    }
+
+    /// Sends a request for `/`, and leaves the response unread. Only without `tls`.
+    #[track_caller]
+    pub fn begin_request(&self, fields: &str) -> TcpStream {
         let mut stream = TcpStream::connect(self.proxy).unwrap();
         stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
         stream.write_all(self.head("GET /", fields).as_bytes()).unwrap();
-        assert_eq!(read_response(&mut stream, "GET").unwrap().status, 101);
-        OpenSocket(stream)
+        stream
     }
 
     fn head(&self, line: &str, fields: &str) -> String {

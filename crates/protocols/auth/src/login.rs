@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Nothing is stored between these steps, so any process with the same [`SealingKeys`] can take the
-//! next one. Only the [`Renewals`] of refresh tokens need a table.
+//! next one. Only the [`Renewals`] of refresh tokens and the logouts need a table.
 //!
 //! A login without a provider has a [`PasswordForm`], and keeps a [`UserProof`] in its cookie.
 
@@ -29,7 +29,7 @@ mod tokens;
 use evenkeel_types::Reason;
 
 pub use attempt::{Attempt, Callback, Prompt, local_target};
-pub use grant::{Grant, GrantTerms};
+pub use grant::{Grant, GrantTerms, session_id};
 pub use identity::Identity;
 pub use logout_hint::LogoutHint;
 pub use metadata::{AuthMethod, Metadata};

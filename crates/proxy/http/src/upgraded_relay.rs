@@ -32,7 +32,7 @@ pub(crate) struct UpgradedRelay<'a> {
     /// It is one stream of an HTTP/2 connection.
     pub(crate) is_stream: bool,
     pub(crate) client_socket: Option<&'a Socket>,
-    /// The session of a login that has admitted it.
+    /// The credentials with which a login or `basic_auth` has admitted it.
     pub(crate) session: Option<SessionWatch>,
 }
 
@@ -56,6 +56,7 @@ impl UpgradedRelay<'_> {
             record.set("protocol", "http");
             self.admitted.describe(&mut record);
             self.lease.iter().for_each(|lease| lease.describe(&mut record));
+            self.session.iter().for_each(|session| session.describe(&mut record));
             record
         };
         let is_websocket = relay.is_websocket();
@@ -99,8 +100,7 @@ impl UpgradedRelay<'_> {
 
         let logged_out = async {
             let Some(session) = &self.session else { return pending().await };
-            Box::pin(session.ended(&self.admitted.worker)).await;
-            Reason::LoginRequired
+            Box::pin(session.ended(self.admitted)).await
         };
 
         match rt::either(rt::either(closed, logged_out), rt::either(went_down, vanished)).await {
@@ -160,7 +160,7 @@ pub(crate) async fn resume(
         drain: &drain,
         is_stream: false,
         client_socket: request.client.transport_socket(),
-        session: None,
+        session: SessionWatch::resume(&request.record),
     };
     let reason = upgraded.run(relay, count, describe).await;
     request.admitted.set_close_reason(reason);

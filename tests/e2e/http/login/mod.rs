@@ -2,6 +2,7 @@
 
 mod flow;
 mod keys;
+mod lost_access;
 mod passwords;
 mod policies;
 mod renewal;

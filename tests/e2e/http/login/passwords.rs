@@ -10,8 +10,8 @@ use super::*;
 use crate::support::binary;
 
 /// Of the password `secret`.
-const HASH: &str = "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
-const TEAM: &str = "login = { provider = 'team', headers.x-user = 'sub' }";
+pub(super) const HASH: &str = "$2y$04$abcdefghijklmnopqrstuu2r9OfJnfCsdneAXAGHnS4UpFFP8WIrW";
+pub(super) const TEAM: &str = "login = { provider = 'team', headers.x-user = 'sub' }";
 const FORM: &str = "/_login/team/start?/";
 const SAME_ORIGIN: &str = "sec-fetch-site: same-origin\r\n";
 
@@ -20,7 +20,7 @@ pub(super) struct Team {
     dir: TempDir,
     origin: Origin,
     pub(super) proxy: Evenkeel,
-    config: String,
+    pub(super) config: String,
 }
 
 impl Team {
@@ -44,7 +44,7 @@ impl Team {
     }
 
     #[track_caller]
-    fn logged_in(&self, name: &str) -> Browser {
+    pub(super) fn logged_in(&self, name: &str) -> Browser {
         let mut browser = self.browser();
         assert_eq!(post(&mut browser, FORM, name, "secret", SAME_ORIGIN).status, 302);
         browser
@@ -55,7 +55,7 @@ impl Team {
     }
 
     /// Runs `evenkeel password` on the file. Returns whether it succeeds, and what it prints.
-    fn command(&self, words: &[&str], input: &str) -> (bool, String) {
+    pub(super) fn command(&self, words: &[&str], input: &str) -> (bool, String) {
         let mut command = Command::new(binary());
         command.arg("password").arg(self.dir.path().join("users")).args(words);
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
@@ -81,7 +81,7 @@ pub(super) fn post(
     browser.post(path, fields, &format!("username={name}&password={password}"))
 }
 
-fn basic(name: &str, password: &str) -> String {
+pub(super) fn basic(name: &str, password: &str) -> String {
     format!("authorization: Basic {}\r\n", BASE64.encode(format!("{name}:{password}").as_bytes()))
 }
 

@@ -1,7 +1,11 @@
-//! What workers and the control plane share about the sessions that have refresh tokens.
+//! What workers and the control plane share about the sessions that have refresh tokens, and about
+//! logouts.
 //!
-//! A worker takes the lock only for a cookie whose token has expired, and caches the result.
+//! A worker takes the lock only for a cookie whose token has expired, and once for each cookie after a
+//! logout. It caches the result.
 
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, SystemTime};
 
 use evenkeel_auth::login::{Renewals, SessionRecord, Standing};
@@ -14,6 +18,8 @@ const MAX_WAITING_EVENTS: usize = 4_096;
 #[derive(Debug)]
 pub struct SessionRenewals {
     table: Mutex<Renewals>,
+    /// A copy of [`Renewals::logouts`].
+    logouts: AtomicU64,
     changes: watch::Sender<()>,
     events: mpsc::Sender<RenewalEvent>,
     receiver: Mutex<Option<mpsc::Receiver<RenewalEvent>>>,
@@ -33,6 +39,7 @@ impl Default for SessionRenewals {
         let (events, receiver) = mpsc::channel(MAX_WAITING_EVENTS);
         Self {
             table: Mutex::default(),
+            logouts: AtomicU64::new(0),
             changes: watch::Sender::new(()),
             events,
             receiver: Mutex::new(Some(receiver)),
@@ -69,7 +76,10 @@ impl SessionRenewals {
 
     /// See [`Renewals::merge`].
     pub fn merge(&self, record: SessionRecord) {
-        self.table.lock().merge(record, now());
+        let mut table = self.table.lock();
+        table.merge(record, now());
+        self.logouts.store(table.logouts(), Ordering::Release);
+        drop(table);
         self.changes.send_replace(());
     }
 
@@ -92,6 +102,22 @@ impl SessionRenewals {
     /// The latest version of a session.
     pub fn get(&self, id: &str) -> Option<SessionRecord> {
         self.table.lock().get(id).cloned()
+    }
+
+    /// Whether the user of this session has logged out. `checked` belongs to the session, and begins
+    /// at zero. It saves the lock until there is another logout.
+    #[inline]
+    pub fn is_logged_out(&self, id: &str, checked: &Cell<u64>) -> bool {
+        let logouts = self.logouts.load(Ordering::Acquire);
+        if checked.get() == logouts {
+            return false;
+        }
+
+        let is_logged_out = self.table.lock().get(id).is_some_and(SessionRecord::is_logout);
+        if !is_logged_out {
+            checked.set(logouts);
+        }
+        is_logged_out
     }
 
     /// The IDs of all sessions.

@@ -3,10 +3,11 @@
 use std::fmt;
 use std::time::Duration;
 
+use data_encoding::BASE64URL_NOPAD;
 use serde::{Deserialize, Serialize};
 
 use super::identity::Identity;
-use super::seal::Seed;
+use super::seal::{Seed, derive};
 
 /// For a provider that does not say when its tokens expire.
 const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
@@ -14,6 +15,8 @@ const DEFAULT_LIFETIME: Duration = Duration::from_secs(300);
 const MAX_LIFETIME: Duration = Duration::from_secs(3_600);
 /// 132 random bits.
 const ID_CHARS: usize = 22;
+/// No renewal has a higher generation.
+const LOGOUT_GENERATION: u32 = u32::MAX;
 
 /// A refresh token, and when it must be used.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -38,6 +41,14 @@ pub struct Grant {
 pub struct GrantTerms {
     pub(super) refresh_token: Option<String>,
     pub(super) expires_in: Option<Duration>,
+}
+
+/// What a logout remembers of a session. Without a grant, a session has only one cookie.
+pub fn session_id(cookie: &str, grant: Option<&Grant>) -> String {
+    match grant {
+        Some(grant) => grant.id.clone(),
+        None => BASE64URL_NOPAD.encode(&derive(cookie.as_bytes(), &["session"])[..16]),
+    }
 }
 
 impl Grant {
@@ -85,6 +96,22 @@ impl Grant {
     /// Whether it belongs to this user.
     pub fn is_for(&self, identity: &Identity) -> bool {
         identity.text("sub") == Some(&self.subject)
+    }
+
+    pub(super) fn logged_out(id: String, now: Duration) -> Self {
+        Self {
+            id,
+            generation: LOGOUT_GENERATION,
+            expires: now.as_secs(),
+            subject: String::new(),
+            holder: 0,
+            has_userinfo: false,
+            token: None,
+        }
+    }
+
+    pub(super) fn is_logged_out(&self) -> bool {
+        self.generation == LOGOUT_GENERATION
     }
 }
 

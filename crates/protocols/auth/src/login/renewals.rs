@@ -4,12 +4,17 @@
 //! cookie until a response has replaced it. So one renewal runs at a time, and an old cookie stands for
 //! the latest version. Only a refusal ends a session: while the provider fails, the session is served,
 //! and its renewal is tried again.
+//!
+//! The table also has the sessions of all kinds whose users have logged out.
 
 use std::collections::HashMap;
+use std::collections::hash_map::Entry::Occupied;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::grant::Grant;
+use super::identity::Identity;
 use super::session::Session;
 
 /// A renewal without a result counts as lost after this time.
@@ -62,6 +67,8 @@ pub struct Renewals {
     entries: HashMap<String, Entry>,
     /// The number of entries at which the expired ones are removed next.
     prune_at: usize,
+    /// How many logouts have been added.
+    logouts: u64,
 }
 
 #[derive(Debug)]
@@ -80,6 +87,26 @@ impl SessionRecord {
         Self { login: login.to_owned(), host: host.to_owned(), session, is_ended: false, expires }
     }
 
+    /// The record of a logout. `id` is a [`session_id`](super::session_id), and `expires` the end of that
+    /// session's lifetime.
+    pub fn of_logout(
+        login: &str,
+        host: &str,
+        id: String,
+        now: Duration,
+        expires: Duration,
+    ) -> Self {
+        let mut session = Session::new(&Identity::of_subject(""), now);
+        session.grant = Some(Grant::logged_out(id, now));
+        let (login, host) = (login.to_owned(), host.to_owned());
+        Self { login, host, session, is_ended: true, expires: expires.as_secs() }
+    }
+
+    /// Whether it is the record of a logout, which nothing replaces.
+    pub fn is_logout(&self) -> bool {
+        self.session.grant.as_ref().is_some_and(Grant::is_logged_out)
+    }
+
     /// The same for all versions of a session.
     pub fn id(&self) -> &str {
         self.session.grant.as_ref().map_or("", |grant| &grant.id)
@@ -91,15 +118,6 @@ impl SessionRecord {
         self.is_ended = true;
         self.session.forget_token();
         self
-    }
-
-    /// The record after a logout, which nothing replaces.
-    #[must_use]
-    pub fn logged_out(mut self) -> Self {
-        if let Some(grant) = &mut self.session.grant {
-            grant.generation = u32::MAX;
-        }
-        self.refused()
     }
 
     /// A record with a higher rank replaces one with a lower.
@@ -175,6 +193,11 @@ impl Renewals {
         self.entries.get(id).map(|entry| &entry.record)
     }
 
+    /// A number that grows with each logout that the table learns of.
+    pub fn logouts(&self) -> u64 {
+        self.logouts
+    }
+
     /// The IDs of all sessions.
     pub fn ids(&self) -> Vec<String> {
         self.entries.keys().cloned().collect()
@@ -185,12 +208,13 @@ impl Renewals {
             self.prune(now);
         }
 
-        let entry = self.entries.entry(record.id().to_owned());
-        let entry = entry.or_insert_with(|| Entry::new(record.clone()));
-        if record.rank() > entry.record.rank() {
-            *entry = Entry::new(record);
+        match self.entries.entry(record.id().to_owned()) {
+            Occupied(known) if record.rank() <= known.get().record.rank() => known.into_mut(),
+            place => {
+                self.logouts += u64::from(record.is_logout());
+                place.insert_entry(Entry::new(record)).into_mut()
+            }
         }
-        entry
     }
 
     /// A full table forgets the sessions that were renewed longest ago, since their browsers are the
@@ -231,7 +255,7 @@ impl Entry {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::login::{Grant, GrantTerms, Identity, Seed};
+    use crate::login::{GrantTerms, Seed};
 
     const HOLDER: u64 = 7;
 
@@ -299,7 +323,9 @@ mod tests {
         table.merge(renewed(first(), 100), at(102));
         assert_eq!(request(&mut table, 103), (false, None));
 
-        table.merge(first().logged_out(), at(104));
+        let id = first().id().to_owned();
+        table.merge(SessionRecord::of_logout("staff", "a.test", id, at(104), at(10_000)), at(104));
+        assert_eq!(table.logouts(), 1);
         assert_eq!(table.handle_request(renewed(first(), 100), at(105)), (Standing::Ended, None));
     }
 

@@ -12,7 +12,9 @@ use evenkeel_types::Reason;
 use super::{ConnectionNext, Exchange};
 use crate::body::endpoints::Message;
 use crate::body::transfer::Transfer;
-use crate::filters::{Phase, challenge_page, error_page, login_page, throttle};
+use crate::filters::{
+    Phase, ResponseWatch, WatchedResponse, challenge_page, error_page, login_page, throttle,
+};
 use crate::message::grpc::{error_trailers, is_server_error, status_from_trailers};
 use crate::message::response::{Response, UNSENT_HEADER};
 use crate::message::target::{BYPASS_DETAIL, REWRITE_DETAIL};
@@ -99,12 +101,23 @@ impl Exchange<'_> {
             has_length: matches!(response.framing, Framing::Length(_)),
             is_grpc: self.request.grpc.is_some(),
         };
+        let mut watch = ResponseWatch::default();
         let delivered = poll_fn(|cx| {
             let polled = delivery.poll(cx);
             if polled.is_pending() {
                 let client = &delivery.client.transport;
                 admitted.count_bytes(client.received(), client.sent());
                 self.stats.note_long_response();
+
+                let state = &self.request.filter_state;
+                if !delivery.has_length && ResponseWatch::applies(state) {
+                    let route = self.request.route_match.route(self.view);
+                    let watched =
+                        WatchedResponse { admitted, route, state, head: message.head, begun };
+                    return watch
+                        .poll(cx, &watched)
+                        .map(|reason| Err(DeliveryError::Client(reason)));
+                }
             }
             polled
         });

@@ -72,7 +72,7 @@ impl<'s> ResponseBody<'s> {
 /// Why a response was not delivered completely, by whose fault it is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DeliveryError {
-    /// The client is gone or too slow, or its deadline has passed.
+    /// The client is gone or too slow, has lost access, or its deadline has passed.
     Client(Reason),
     Filter(Reason),
     Source(Reason),

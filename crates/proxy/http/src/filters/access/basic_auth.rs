@@ -39,12 +39,20 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
     Some(Box::new(BasicAuth { passwords, schemes: Schemes::of(ctx), has_challenge }))
 }
 
+/// The user of `basic_auth`. A request with a wrong password gets no response from a target.
+pub(super) fn verified_user(state: &FilterState) -> Option<&str> {
+    str::from_utf8(&state.get::<UserName>()?.0).ok()
+}
+
 #[derive(Debug)]
 struct BasicAuth {
     passwords: Arc<PasswordVerifier>,
     schemes: Schemes,
     has_challenge: bool,
 }
+
+/// The name in a request's credentials.
+struct UserName(Vec<u8>);
 
 /// The state of a request whose password is being verified.
 struct PendingCheck {
@@ -61,9 +69,25 @@ impl BasicAuth {
         state: &mut FilterState,
     ) -> Result<Flow, Reason> {
         let Credentials::Password = self.schemes.choose(ctx)? else { return Ok(Flow::Continue) };
-        let passwords = &self.passwords;
-        let credentials = basic_credentials(ctx)?;
+        let mut credentials = basic_credentials(ctx)?;
         let (name, password) = split_basic(&credentials).ok_or(Reason::CredentialsRefused)?;
+        let flow = self.check_password((name, password), ctx, head, state)?;
+
+        // Reusing the buffer saves an allocation.
+        let name_length = name.len();
+        credentials.truncate(name_length);
+        state.insert(ctx.parse_ctx.worker_state, UserName(credentials));
+        Ok(flow)
+    }
+
+    fn check_password(
+        &self,
+        (name, password): (&str, &[u8]),
+        ctx: &RequestContext<'_>,
+        head: &mut Head,
+        state: &mut FilterState,
+    ) -> Result<Flow, Reason> {
+        let passwords = &self.passwords;
         // The users file only contains names that are valid in a header. If the password turns out
         // wrong, the request is not forwarded.
         if let Some(header) = &passwords.config.user_header

@@ -9,8 +9,8 @@ mod form;
 mod guesses;
 mod pages;
 mod password_flow;
+pub(super) mod proof;
 mod provider_flow;
-mod watch;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use evenkeel_auth::jwt::TokenCacheKey;
-use evenkeel_auth::login::Prompt;
+use evenkeel_auth::login::{Prompt, Session, session_id};
 use evenkeel_config::RouteLogin;
 use evenkeel_http1::{FieldName, Head, Method};
 use evenkeel_types::Reason;
@@ -31,8 +31,8 @@ pub(crate) use self::endpoints::route_of_login_endpoint;
 use self::guesses::Guess;
 pub(crate) use self::pages::login_page;
 use self::password_flow::PasswordFlow;
+use self::proof::{Proof, Secret, SessionId, session_of_user};
 use self::provider_flow::{OpenSession, ProviderFlow};
-pub(crate) use self::watch::SessionWatch;
 use super::credentials::{Credentials, Schemes, basic_credentials, basic_user, split_basic};
 use super::hashing::{CheckError, PasswordCheck};
 use crate::filters::{
@@ -71,6 +71,12 @@ pub(super) fn user(state: &FilterState) -> Option<&str> {
     Some(&state.get::<Rc<Decision>>()?.logged_user)
 }
 
+/// The credentials of a request that a login has admitted.
+pub(super) fn admitted_proof(state: &FilterState) -> Option<&Proof> {
+    let decision = state.get::<Rc<Decision>>()?;
+    decision.result.is_ok().then_some(&decision.proof)
+}
+
 #[derive(Debug)]
 struct Login {
     config: Arc<RouteLogin>,
@@ -107,23 +113,33 @@ impl Login {
         let name = self.front().cookies.session(ctx.client.is_secure);
         cookies_named(ctx, name).find_map(|cookie| {
             let key = TokenCacheKey::new([self.number, ctx.client.is_secure.into()], cookie);
-            Decision::cached(ctx, key, || self.open(ctx, cookie))
+            let decision = Decision::cached(ctx, key, || self.open(ctx, cookie))?;
+            (!decision.proof.is_logged_out(ctx.parse_ctx.worker)).then_some(decision)
         })
     }
 
     /// Returns the decision, and until when it holds.
     #[cold]
     fn open(&self, ctx: &RequestContext<'_>, cookie: &str) -> Option<(Decision, Duration)> {
+        let decide = |session: &Session| {
+            let secret = Secret::Cookie {
+                cookie: cookie.to_owned(),
+                is_secure: ctx.client.is_secure,
+                id: SessionId::new(session_id(cookie, session.grant.as_ref())),
+            };
+            Decision::new(ctx, self.front(), &self.config, session, secret)
+        };
+
         match &self.accounts {
             Accounts::Provider(flow) => {
                 let OpenSession { session, until, new_cookie } = flow.open(ctx, cookie)?;
-                let mut decision = Decision::new(ctx, &flow.front, &self.config, &session)?;
+                let mut decision = decide(&session)?;
                 decision.new_cookie = new_cookie;
                 Some((decision, until))
             }
             Accounts::Passwords(flow) => {
                 let proof = flow.open(ctx, cookie)?;
-                let decision = Decision::of_user(ctx, &flow.front, &self.config, &proof.name)?;
+                let decision = decide(&session_of_user(&self.config, &proof.name))?;
                 Some((decision, proof.expires(self.config.provider.lifetime)))
             }
         }
@@ -223,8 +239,12 @@ impl Login {
             known_browser: None,
         });
         let key = TokenCacheKey::new([self.number, BASIC_SCOPE], name);
-        let decide =
-            || Some((Decision::of_user(ctx, &flow.front, &self.config, name)?, Duration::MAX));
+        let decide = || {
+            let hash = flow.users.hash_of(name)?.to_owned();
+            let secret = Secret::Password { user: name.to_owned(), hash };
+            let session = session_of_user(&self.config, name);
+            Some((Decision::new(ctx, &flow.front, &self.config, &session, secret)?, Duration::MAX))
+        };
         let decision = if flow.users.has(name) { Decision::cached(ctx, key, decide) } else { None };
 
         let check = match guess.check() {

@@ -20,3 +20,4 @@ mod permits;
 mod rate_delay;
 pub(super) mod rate_limit;
 pub(super) mod user;
+pub(super) mod watch;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use evenkeel_auth::login::{Attempt, Binding, Seed, local_target};
+use evenkeel_auth::login::{Attempt, Binding, Seed, SessionRecord, local_target};
 use evenkeel_config::LoginProvider;
 use evenkeel_http1::cookie_values;
 use evenkeel_net::BufferPool;
@@ -124,6 +124,13 @@ impl Frontend {
     pub(super) fn session_cookie(&self, value: &str, is_secure: bool, expires: Duration) -> String {
         let lifetime = Duration::from_secs(expires.as_secs().saturating_sub(unix_time().as_secs()));
         set_cookie(self.cookies.session(is_secure), value, "/", lifetime)
+    }
+
+    /// Ends a session on all connected nodes. `expires` is the end of its lifetime.
+    pub(super) fn end_session(&self, ctx: &RequestContext<'_>, id: String, expires: Duration) {
+        let host = ctx.request.host_name();
+        let record = SessionRecord::of_logout(self.name(), host, id, unix_time(), expires);
+        ctx.parse_ctx.worker.renewals.publish(record);
     }
 
     /// The page that asks first, if another site has linked to the logout. Otherwise, any page could log

@@ -5,18 +5,17 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_auth::jwt::{TokenCache, TokenCacheKey};
-use evenkeel_auth::login::{Identity, Session, SessionRecord};
+use evenkeel_auth::login::Session;
 use evenkeel_config::{Admission, RouteLogin};
 use evenkeel_types::Reason;
 
 use super::browser::{Frontend, unix_time};
+use super::proof::{Proof, Secret};
 use crate::filters::RequestContext;
 use crate::type_map::PerWorker;
 
 /// What one route has decided about one cookie.
 pub(super) struct Decision {
-    /// The host for which the cookie has opened.
-    pub(super) host: Box<str>,
     pub(super) user: String,
     /// The user in the access log.
     pub(super) logged_user: String,
@@ -24,19 +23,7 @@ pub(super) struct Decision {
     pub(super) result: Result<Vec<u8>, Reason>,
     /// The `Set-Cookie` that replaces an outdated cookie.
     pub(super) new_cookie: Option<String>,
-    pub(super) validity: Validity,
-}
-
-/// What shows that a session has ended early.
-pub(super) enum Validity {
-    /// The provider has sent no refresh token.
-    Unknown,
-    Grant(Box<SessionRecord>),
-    Password {
-        login: String,
-        user: String,
-        hash: String,
-    },
+    pub(super) proof: Proof,
 }
 
 /// A worker's decisions, so that a request needs neither decryption nor an allocation.
@@ -60,7 +47,7 @@ impl Decision {
         let mut cache = cache.0.borrow_mut();
 
         let known = cache.find(&key, unix_time());
-        if let Some(known) = known.filter(|known| *known.host == *ctx.request.host_name()) {
+        if let Some(known) = known.filter(|known| known.proof.host == ctx.request.host_name()) {
             return Some(known);
         }
 
@@ -76,6 +63,7 @@ impl Decision {
         front: &Frontend,
         rules: &RouteLogin,
         session: &Session,
+        secret: Secret,
     ) -> Option<Self> {
         let result = match rules.admit(session) {
             Admission::Undecided => return None,
@@ -85,39 +73,14 @@ impl Decision {
                 Err(reason)
             }
         };
-        let host = ctx.request.host_name();
-        let record =
-            || SessionRecord::new(front.name(), host, session.clone(), front.config.lifetime);
+        let host = ctx.request.host_name().to_owned();
         Some(Self {
-            validity: if session.grant.is_some() {
-                Validity::Grant(record().into())
-            } else {
-                Validity::Unknown
-            },
-            host: host.into(),
+            proof: Proof { login: front.name().to_owned(), host, secret },
             user: session.name().to_owned(),
             logged_user: session.user().to_owned(),
             result,
             new_cookie: None,
         })
-    }
-
-    /// For a user of a password file, whose claims follow from the name.
-    pub(super) fn of_user(
-        ctx: &RequestContext<'_>,
-        front: &Frontend,
-        rules: &RouteLogin,
-        name: &str,
-    ) -> Option<Self> {
-        let identity = Identity::of_user(name);
-        let mut session = Session::new(&identity, unix_time());
-        rules.prepare(&identity, &mut session);
-        session.keep_user(&identity);
-
-        let hash = front.config.users.as_ref()?.hash_of(name)?.to_owned();
-        let validity =
-            Validity::Password { login: front.name().to_owned(), user: name.to_owned(), hash };
-        Some(Self { validity, ..Self::new(ctx, front, rules, &session)? })
     }
 }
 

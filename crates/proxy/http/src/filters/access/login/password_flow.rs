@@ -12,7 +12,7 @@ use std::time::Duration;
 use evenkeel_auth::Users;
 use evenkeel_auth::login::{
     Attempt, Callback, PasswordForm, Prompt, ProofPurpose, SealingKeys, Seed, Ticket, UserProof,
-    form_token, local_target,
+    form_token, local_target, session_id,
 };
 use evenkeel_http1::{Head, Method};
 use evenkeel_state::Worker;
@@ -24,6 +24,7 @@ use super::endpoints::Endpoint;
 use super::form::{self, Form, Notice, Sender};
 use super::guesses::{CLIENT_QUOTA, Credentials, Guess};
 use super::pages;
+use super::proof::{SessionId, sealing_keys};
 use crate::filters::access::budget;
 use crate::filters::access::hashing::CheckError;
 use crate::filters::{FilterState, Flow, Interrupt, RequestContext, Stop, SuspendedRequest};
@@ -61,7 +62,9 @@ struct PostedForm {
 impl PasswordFlow {
     /// The session of a cookie, unless it has ended.
     pub(super) fn open(&self, ctx: &RequestContext<'_>, cookie: &str) -> Option<UserProof> {
-        self.unseal(ctx, ProofPurpose::Session, cookie)
+        let proof = self.unseal(ctx, ProofPurpose::Session, cookie)?;
+        let id = SessionId::new(session_id(cookie, None));
+        (!id.is_logged_out(ctx.parse_ctx.worker)).then_some(proof)
     }
 
     /// Sends a browser to the form, after which it is to get `target`.
@@ -152,8 +155,7 @@ impl PasswordFlow {
     }
 
     fn keys(&self, worker: &Worker) -> Result<SealingKeys, Reason> {
-        let configured = self.front.config.keys.clone();
-        configured.or_else(|| worker.pass_key().sealing_keys()).ok_or(Reason::Internal)
+        sealing_keys(&self.front.config, worker).ok_or(Reason::Internal)
     }
 
     fn unseal(
@@ -409,6 +411,13 @@ impl PasswordFlow {
     fn log_out(&self, ctx: &RequestContext<'_>, browser: &Browser) -> Step {
         if let Some(question) = self.front.confirm_logout(ctx) {
             return question;
+        }
+
+        for cookie in cookies_named(ctx, self.front.cookies.session(browser.is_secure)) {
+            if let Some(proof) = self.open(ctx, cookie) {
+                let expires = proof.expires(self.front.config.lifetime);
+                self.front.end_session(ctx, session_id(cookie, None), expires);
+            }
         }
 
         // The session at the login's `host` would log the user in again at once.

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use evenkeel_auth::login::{
     Attempt, Callback, CompletedLogin, LoginError, LogoutHint, Prompt, RENEWAL_WAIT, SealingKeys,
-    Seed, Session, SessionRecord, Standing,
+    Seed, Session, SessionRecord, Standing, session_id,
 };
 use evenkeel_http1::Method;
 use evenkeel_net::rt;
@@ -321,13 +321,12 @@ impl ProviderFlow {
             return question;
         }
 
-        // A copy of the cookie then ends when its token expires.
         let is_secure = ctx.client.is_secure;
-        let cookies = cookies_named(ctx, self.front.cookies.session(is_secure));
-        let sessions = cookies.filter_map(|cookie| self.unseal(ctx, cookie));
-        for session in sessions.filter(|session| session.grant.is_some()) {
-            let record = self.record(ctx.request.host_name(), session);
-            ctx.parse_ctx.worker.renewals.publish(record.logged_out());
+        for cookie in cookies_named(ctx, self.front.cookies.session(is_secure)) {
+            if let Some(session) = self.unseal(ctx, cookie) {
+                let id = session_id(cookie, session.grant.as_ref());
+                self.front.end_session(ctx, id, session.expires(self.front.config.lifetime));
+            }
         }
 
         self.wait_for_status(ctx);

@@ -1,0 +1,127 @@
+//! What a user keeps after a logout, a changed rule or a removal: nothing.
+
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
+
+use evenkeel_testkit::ScriptedServer;
+
+use super::passwords::{HASH, TEAM, Team, basic};
+use super::*;
+use crate::pair::helpers::upgrade;
+
+/// Reads a response until it has this text.
+#[track_caller]
+fn read_until(stream: &mut TcpStream, text: &str) {
+    let mut received = Vec::new();
+    while !received.ends_with(text.as_bytes()) {
+        let mut byte = [0];
+        stream.read_exact(&mut byte).unwrap();
+        received.extend(byte);
+    }
+}
+
+#[test]
+fn a_logout_ends_the_copies_and_websockets_of_only_its_own_session() {
+    let team = Team::new("", TEAM);
+    let [mut browser, mut other] = ["anna"; 2].map(|name| team.logged_in(name));
+    let mut copy = browser.clone();
+    let [mut socket, mut other_socket] = [&browser, &other].map(Browser::open_websocket);
+
+    browser.open("/_login/team/logout");
+    assert_eq!(copy.fetch("/").status, 401);
+    assert!(copy.visit("/").text().contains("current-password"));
+    socket.wait_for_close();
+    assert!(other.fetch("/").status == 200 && other_socket.echoes());
+}
+
+#[test]
+fn a_logout_at_a_provider_does_not_wait_for_the_token_to_expire() {
+    for lifetime_s in [None, Some(3_600)] {
+        let world = World::new(EDITORS);
+        world.provider.state().refresh.lifetime_s = lifetime_s;
+        let mut browser = world.logged_in();
+        let mut copy = browser.clone();
+
+        browser.open("/_login/staff/logout");
+        assert_eq!(copy.fetch("/").status, 401);
+        assert_eq!(copy.visit("/").status, 200);
+    }
+}
+
+#[test]
+fn a_user_who_leaves_the_group_loses_the_websocket() {
+    let world = World::new(EDITORS);
+    world.provider.state().refresh.lifetime_s = Some(1);
+    let mut socket = world.logged_in().open_websocket();
+
+    world.provider.edit(json!({ "claims": { "groups": ["guests"] } }));
+    socket.wait_for_close();
+}
+
+#[test]
+fn a_changed_rule_ends_only_the_websockets_of_those_whom_it_rejects() {
+    let team = Team::new("", TEAM);
+    let [mut anna, mut ben] = ["anna", "ben"].map(|name| team.logged_in(name).open_websocket());
+
+    team.proxy.reload(team.config.replace("headers.x-user = 'sub'", "require.sub = 'anna'"));
+    ben.wait_for_close();
+    assert!(anna.echoes());
+}
+
+#[test]
+fn a_new_secret_ends_the_websocket_of_a_session_without_a_refresh_token() {
+    let world = World::new(EDITORS);
+    let mut socket = world.logged_in().open_websocket();
+
+    world.reload("secret.env = 'SECRET'", EDITORS);
+    socket.wait_for_close();
+}
+
+#[test]
+fn a_removed_user_loses_a_websocket_that_upgrades_have_moved() {
+    let team = Team::new("", TEAM);
+    let [mut anna, mut ben] = ["anna", "ben"].map(|name| team.logged_in(name).open_websocket());
+    let mut script = team.browser().open_websocket_with(&basic("ben", "secret"));
+
+    let _first = upgrade(&team.proxy);
+    team.proxy.wait_exit(WAIT_TIMEOUT);
+    let _second = upgrade(&team.proxy);
+
+    team.command(&["ben", "--remove"], "");
+    ben.wait_for_close();
+    script.wait_for_close();
+    assert!(anna.echoes());
+}
+
+#[test]
+fn a_removed_user_of_basic_auth_loses_websockets_and_event_streams() {
+    let origin = Origin::start("wiki");
+    let events = ScriptedServer::start(|connection| {
+        let mut reader = connection.into_reader();
+        let Ok(_) = reader.head() else { return };
+        let response = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\
+                        transfer-encoding: chunked\r\n\r\n7\r\ndata: 1\r\n";
+        reader.stream().write_all(response.as_bytes()).unwrap();
+        // The stream stays open until the balancer closes it.
+        let _ = reader.bytes(1);
+    });
+    let config = |users: &[&str]| {
+        let hashes = users.iter().map(|name| format!("basic_auth.hashes.{name} = '{HASH}'"));
+        let guard = hashes.collect::<Vec<_>>().join("\n");
+        let config = Config::http().target(&origin).add_pool("events", [&events], "");
+        let config = config.route("header.x-events = '1'", format!("pool = 'events'\n{guard}"));
+        config.route("path = '/**'", format!("pool = 'app'\norder = 1\n{guard}"))
+    };
+    let proxy = start_node(&config(&["anna", "ben"]));
+    let browser = Browser::new(proxy.web());
+
+    let [mut anna, mut ben] =
+        ["anna", "ben"].map(|name| browser.open_websocket_with(&basic(name, "secret")));
+    let mut stream = browser.begin_request(&format!("x-events: 1\r\n{}", basic("ben", "secret")));
+    read_until(&mut stream, "data: 1\r\n");
+
+    proxy.reload(config(&["anna"]));
+    ben.wait_for_close();
+    assert_eq!(stream.read(&mut [0]).unwrap(), 0);
+    assert!(anna.echoes());
+}
