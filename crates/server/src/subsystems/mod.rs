@@ -15,6 +15,7 @@ mod endpoints;
 mod fleet;
 mod history;
 mod listeners;
+mod logins;
 mod logs;
 mod notifications;
 pub(crate) mod orders;
@@ -99,6 +100,7 @@ pub(crate) async fn create(
     let endpoints = endpoints::StoredEndpoints::restore(balancer, handover.is_some());
     let notified = notifications::StoredNotifications::restore(balancer, handover.is_some());
     let cache_folder = disk_cache::CacheFolder::open(registry(), handover.is_some()).await;
+    let logins = logins::StoredLogins::restore(balancer, options.takes_over).await;
     let is_starting = handover.is_none();
     let takeover = takeover::begin(balancer, handover, workers.clone()).await?;
     fleet.share_pool_states().await?;
@@ -151,6 +153,7 @@ pub(crate) async fn create(
         task("stored endpoints", endpoints.store_changes()),
         Box::new(fleet),
         Box::new(orders),
+        Box::new(logins),
         task("watchdog", watchdog::watch(own(), workers, manager, options.signals)),
         Box::new(admin),
         task("notifications", notifications::send(own(), Arc::clone(&api))),

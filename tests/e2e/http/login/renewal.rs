@@ -3,9 +3,10 @@
 use std::cell::RefCell;
 use std::thread;
 
-use evenkeel_testkit::reserve_port;
+use evenkeel_testkit::{TempDir, reserve_port, signal};
 
 use super::*;
+use crate::pair::helpers::upgrade;
 
 const SESSION: &str = "__Host-evenkeel-login-session-staff";
 
@@ -147,6 +148,56 @@ fn parallel_requests_and_an_old_cookie_spend_no_token_twice() {
 
     browser.open("/_login/staff/logout");
     wait_for_status(&mut old, 401);
+}
+
+#[test]
+fn an_upgrade_keeps_logouts_and_the_tokens_that_a_websocket_has_renewed() {
+    let world = world();
+    let [mut browser, mut leaving] = [(); 2].map(|()| world.logged_in());
+    let mut copy = leaving.clone();
+    leaving.open("/_login/staff/logout");
+    let mut socket = browser.open_websocket();
+    let before = renewals(&world);
+    repeat_until("a renewal by the socket", || renewals(&world) > before);
+
+    let _new = upgrade(&world.proxy);
+    assert_eq!(copy.fetch("/").status, 401);
+    let before = renewals(&world);
+    repeat_until("two renewals", || {
+        assert_eq!(browser.fetch("/").status, 200);
+        renewals(&world) > before + 1
+    });
+    assert!(socket.echoes());
+    assert_eq!(world.provider.state().refresh.reused, 0);
+}
+
+#[test]
+fn a_restart_keeps_logouts_and_tokens_that_no_cookie_has() {
+    let (provider, origin, dir) = (Provider::start(), Origin::start("wiki"), TempDir::new());
+    provider.state().refresh.lifetime_s = Some(1);
+    provider.state().refresh.padding = 5_000;
+    let config = config(&provider, &origin, "", EDITORS);
+    let text = format!("admin.bind = 'unix:/proc/self/cwd/admin.sock'\nstate_dir = '.'\n{config}");
+    let file = dir.write("evenkeel.toml", &text).display().to_string();
+    let start = || launch("").args(&["run", &file]).env("CLIENT_SECRET", CLIENT_SECRET).start();
+    let proxy = start();
+
+    let [mut browser, mut leaving] = [(); 2].map(|()| Browser::new(proxy.web()));
+    assert_eq!([browser.visit("/").status, leaving.visit("/").status], [200; 2]);
+    let mut copy = leaving.clone();
+    leaving.open("/_login/staff/logout");
+
+    proxy.signal(signal::SIGTERM);
+    proxy.wait_exit(WAIT_TIMEOUT);
+    let restarted = start();
+    (browser.proxy, copy.proxy) = (restarted.web(), restarted.web());
+
+    assert_eq!(copy.fetch("/").status, 401);
+    let before = provider.state().refresh.spent.len();
+    repeat_until("a renewal", || {
+        assert_eq!(browser.fetch("/").status, 200);
+        provider.state().refresh.spent.len() > before
+    });
 }
 
 #[test]

@@ -69,11 +69,15 @@ pub struct Renewals {
     prune_at: usize,
     /// How many logouts have been added.
     logouts: u64,
+    /// How many versions have been added.
+    changes: u64,
 }
 
 #[derive(Debug)]
 struct Entry {
     record: SessionRecord,
+    /// The value of [`Renewals::changes`] when it was added.
+    change: u64,
     running_since: Option<Duration>,
     failed_at: Option<Duration>,
     /// When a request has first needed the renewal of this version.
@@ -100,6 +104,17 @@ impl SessionRecord {
         session.grant = Some(Grant::logged_out(id, now));
         let (login, host) = (login.to_owned(), host.to_owned());
         Self { login, host, session, is_ended: true, expires: expires.as_secs() }
+    }
+
+    /// One line of JSON. It has the refresh token.
+    pub fn encode(&self) -> String {
+        // Writing numbers and strings to memory does not fail.
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
+    /// The reverse of [`encode`](Self::encode).
+    pub fn decode(line: &str) -> Option<Self> {
+        serde_json::from_str(line).ok()
     }
 
     /// Whether it is the record of a logout, which nothing replaces.
@@ -193,6 +208,33 @@ impl Renewals {
         self.entries.get(id).map(|entry| &entry.record)
     }
 
+    /// The versions that were added since the last call with this cursor, which begins at zero.
+    pub fn changes_since(&self, cursor: &mut u64, now: Duration) -> Vec<SessionRecord> {
+        let since = std::mem::replace(cursor, self.changes);
+        if since == self.changes {
+            return Vec::new();
+        }
+
+        let changed = self.entries.values().filter(|entry| entry.change > since);
+        let current = changed.filter(|entry| now.as_secs() < entry.record.expires);
+        current.map(|entry| entry.record.clone()).collect()
+    }
+
+    /// The sessions that wait for the result of a renewal.
+    pub fn running(&self, now: Duration) -> Vec<SessionRecord> {
+        let running = self.entries.values().filter(|entry| entry.is_running(now));
+        running.map(|entry| entry.record.clone()).collect()
+    }
+
+    /// Notes that another process is renewing this version, so that its token is not spent again.
+    pub fn expect_renewal(&mut self, record: SessionRecord, now: Duration) {
+        let rank = record.rank();
+        let entry = self.entry(record, now);
+        if entry.record.rank() == rank {
+            entry.running_since = Some(now);
+        }
+    }
+
     /// A number that grows with each logout that the table learns of.
     pub fn logouts(&self) -> u64 {
         self.logouts
@@ -212,7 +254,8 @@ impl Renewals {
             Occupied(known) if record.rank() <= known.get().record.rank() => known.into_mut(),
             place => {
                 self.logouts += u64::from(record.is_logout());
-                place.insert_entry(Entry::new(record)).into_mut()
+                self.changes += 1;
+                place.insert_entry(Entry::new(record, self.changes)).into_mut()
             }
         }
     }
@@ -239,8 +282,8 @@ impl Renewals {
 }
 
 impl Entry {
-    fn new(record: SessionRecord) -> Self {
-        Self { record, running_since: None, failed_at: None, due_since: None }
+    fn new(record: SessionRecord, change: u64) -> Self {
+        Self { record, change, running_since: None, failed_at: None, due_since: None }
     }
 
     fn is_running(&self, now: Duration) -> bool {
@@ -327,6 +370,23 @@ mod tests {
         table.merge(SessionRecord::of_logout("staff", "a.test", id, at(104), at(10_000)), at(104));
         assert_eq!(table.logouts(), 1);
         assert_eq!(table.handle_request(renewed(first(), 100), at(105)), (Standing::Ended, None));
+    }
+
+    #[test]
+    fn a_cursor_gets_each_version_once_and_a_foreign_renewal_is_awaited() {
+        let (mut old, mut new, mut cursor) = (Renewals::default(), Renewals::default(), 0);
+        request(&mut old, 100);
+        assert_eq!(old.changes_since(&mut cursor, at(100)), [first()]);
+        assert!(old.changes_since(&mut cursor, at(100)).is_empty());
+
+        new.expect_renewal(old.running(at(100)).remove(0), at(100));
+        assert_eq!(request(&mut new, 101), (true, None));
+
+        old.merge(renewed(first(), 101), at(101));
+        let line = old.changes_since(&mut cursor, at(101))[0].encode();
+        new.merge(SessionRecord::decode(&line).unwrap(), at(101));
+        assert_eq!(request(&mut new, 210), (true, Some("two".into())));
+        assert!(old.changes_since(&mut 0, at(10_000)).is_empty());
     }
 
     #[test]

@@ -25,6 +25,9 @@ pub(super) const CONFIG: &str = "config";
 pub(super) const BANS: &str = "bans";
 /// The further records and the response are those of [`super::sessions`].
 pub(super) const SESSIONS: &str = "sessions-1";
+/// The further records are the sessions of logins that have changed. The request has the cursor that the
+/// first record of the last response had.
+pub(super) const LOGINS: &str = "logins-1";
 /// Followed by the most connections to list.
 pub(super) const LIST: &str = "list";
 /// Followed by an ID, a listener, a pool and a target; empty ones match any connection. The

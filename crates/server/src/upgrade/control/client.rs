@@ -23,7 +23,7 @@ use tokio::time::{sleep, timeout};
 
 use super::channel::{
     AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LISTENER_GRANTS,
-    LOG_FILTER, MIRROR, REOPEN_LOGS, REPLACED, REVOKE, SESSIONS, USAGE,
+    LOG_FILTER, LOGINS, MIRROR, REOPEN_LOGS, REPLACED, REVOKE, SESSIONS, USAGE,
 };
 use super::config_changes::has_other_routes;
 use super::counters::InheritedCounters;
@@ -76,7 +76,16 @@ struct Known {
     config: Option<Arc<Config>>,
     bans: ChangeCursor,
     sessions: SessionCursor,
+    logins: LoginCursors,
     log_filter: Option<String>,
+}
+
+/// Up to which change each side has sent its sessions of logins.
+#[derive(Debug, Clone, Copy, Default)]
+struct LoginCursors {
+    own: u64,
+    /// `None` before the first response.
+    theirs: Option<u64>,
 }
 
 impl OldProcesses {
@@ -260,6 +269,7 @@ impl OldProcesses {
                 let _ = peer.send_changes(&self.registry).await;
             }
             let _ = peer.exchange_sessions(&self.registry).await;
+            let _ = peer.exchange_logins(&self.registry).await;
             let response = peer.request(USAGE, vec![LISTENER_GRANTS.to_owned()]).await;
             if let Ok(records) = &response {
                 lock(&peer.known).usage = Usage::parse(records);
@@ -381,6 +391,21 @@ impl Peer {
         cursor.handle_response(registry, &self.request(SESSIONS, records).await?);
 
         lock(&self.known).sessions = cursor;
+        Ok(())
+    }
+
+    async fn exchange_logins(&self, registry: &Registry) -> Result<(), Unresponsive> {
+        let renewals = registry.renewals();
+        let LoginCursors { mut own, mut theirs } = lock(&self.known).logins;
+        let head = format!("{LOGINS}\n{}", theirs.unwrap_or(0));
+        let response = self.request(&head, renewals.export(&mut own)).await?;
+
+        // Version 0.9.0 sends an empty response.
+        if let Some((cursor, records)) = response.split_first() {
+            renewals.handle_old_process(records, theirs.is_none());
+            theirs = cursor.parse().ok();
+        }
+        lock(&self.known).logins = LoginCursors { own, theirs };
         Ok(())
     }
 

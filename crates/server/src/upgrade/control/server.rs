@@ -11,8 +11,8 @@ use evenkeel_telemetry::log::ProcessLog;
 use tokio::runtime::Handle;
 
 use super::channel::{
-    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, MIRROR,
-    REOPEN_LOGS, REPLACED, REVOKE, SESSIONS, USAGE,
+    AGENTS, BANS, Batch, CLOSE, CONFIG, CONNECT, EXIT, GAINED, GRANT, LIST, LOG_FILTER, LOGINS,
+    MIRROR, REOPEN_LOGS, REPLACED, REVOKE, SESSIONS, USAGE,
 };
 use super::{routes, sessions};
 use crate::balancer::Balancer;
@@ -30,6 +30,7 @@ pub(crate) fn serve(balancer: &Arc<Balancer>, channel: FdChannel) -> io::Result<
             own.upgrade.channels.send_modify(|open| *open -= 1);
             if *own.upgrade.channels.borrow() == 0 {
                 own.registry.require_grants(false);
+                own.registry.renewals().end_delegation();
             }
         });
     })?;
@@ -60,6 +61,12 @@ async fn respond(balancer: Arc<Balancer>, request: Batch) -> Vec<String> {
             registry.bans().publish();
         }
         [SESSIONS, ..] => return sessions::respond(registry, records),
+        [LOGINS, cursor, ..] => {
+            let mut cursor = cursor.parse().unwrap_or(0);
+            let mut response = registry.renewals().respond_as_old_process(records, &mut cursor);
+            response.insert(0, cursor.to_string());
+            return response;
+        }
         [LIST, limit, ..] => return list(registry, limit.parse().unwrap_or(0)),
         [CLOSE, id, listener, pool, target, ..] => {
             return vec![close(registry, [id, listener, pool, target]).to_string()];
