@@ -1,6 +1,6 @@
 //! Identity headers: those in which guards tell targets who the client is. A target cannot know
 //! which route a request took, so a client must not send them on any route to the same pool,
-//! or of the same site.
+//! or of the same site. The snapshot adds the routes to other pools with the same target.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -31,6 +31,11 @@ impl HeaderPatterns {
         self.0.iter().any(|pattern| HeaderRules::removes(pattern, field))
     }
 
+    /// The names and prefixes.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(AsRef::as_ref)
+    }
+
     /// Whether it matches a field with this name.
     #[inline]
     pub fn has(&self, name: &str) -> bool {
@@ -56,6 +61,8 @@ pub struct IdentityHeaders {
     pub challenge_routes: Vec<usize>,
     /// Whether there are routes of either kind.
     pub has_own_cookies: bool,
+    /// Those that the targets of each pool get from its guards.
+    pub of_pools: Vec<(PoolName, HeaderPatterns)>,
     of_routes: Vec<HeaderPatterns>,
     of_default: HeaderPatterns,
 }
@@ -82,6 +89,12 @@ impl IdentityHeaders {
             }
         }
 
+        if let Some(pool) = pool
+            && !common.is_empty()
+        {
+            by_pool.entry(pool).or_default().extend(&common);
+        }
+
         let indices = |has: fn(&Policies) -> bool| -> Vec<usize> {
             (0..routes.len()).filter(|index| has(&routes[*index].policies)).collect()
         };
@@ -102,6 +115,10 @@ impl IdentityHeaders {
             removed(pools_of(route), route.site.as_ref().map(|site| &site.name))
         };
         Self {
+            of_pools: by_pool
+                .iter()
+                .map(|(pool, names)| ((*pool).clone(), names.iter().collect()))
+                .collect(),
             of_routes: routes.iter().map(of_route).collect(),
             of_default: removed(pool.into_iter().collect(), None),
             all: Arc::new(all.iter().collect()),
@@ -119,7 +136,7 @@ impl IdentityHeaders {
 }
 
 /// The pools that get the requests of a route, or copies of them.
-fn pools_of(route: &Route) -> Vec<&PoolName> {
+pub fn pools_of(route: &Route) -> Vec<&PoolName> {
     let mut pools: Vec<_> = route.action.pools().collect();
     if !pools.is_empty() {
         pools.extend(route.policies.further_pools());

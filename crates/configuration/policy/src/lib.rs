@@ -46,7 +46,7 @@ pub use final_request::other_urls::{Effect as GuardEffect, OpenCause, OtherUrl, 
 pub use final_request::table::GuardTable;
 pub use final_request::{FinalDecision, RoutedRequest, Served, ServedKind};
 pub use htaccess::Htaccess;
-pub use identity_headers::{HeaderPatterns, IdentityHeaders};
+pub use identity_headers::{HeaderPatterns, IdentityHeaders, pools_of};
 pub use model::declared::{authentication_of, combination_of, guard_keys};
 pub use model::description::{
     Authentication, Combination, Effective, HeaderUse, Role, Secret as PolicySecret,

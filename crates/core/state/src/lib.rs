@@ -135,6 +135,7 @@ pub use select::selection::{
     AffinityKey, MAX_ATTEMPTS, SelectionCause, SelectionContext, TriedTargets,
 };
 pub use select::split::{PoolSplit, SplitDraw};
+pub use snapshot::foreign_identities::ForeignIdentities;
 pub use snapshot::handshakes::HandshakeRoutes;
 pub use snapshot::route_filters::{
     ExportedRateLimit, FilterCompiler, FilterExports, FilterInput, FilterScope, RouteFilters,

@@ -1,6 +1,6 @@
 //! A client's own copy of an identity header has no effect anywhere.
 
-use evenkeel_testkit::{Config, Origin};
+use evenkeel_testkit::{Client, Config, Origin};
 
 use super::helpers::{
     PASSWORD, USERS, WRONG_PASSWORD, auth_service, bearer, get, received, with_jwt, with_routes,
@@ -101,6 +101,32 @@ fn an_open_route_to_the_same_pool_passes_no_identity_header() {
     assert_eq!(received(&origin, "authorization"), ["own"]);
     get(&proxy, "/other", &["x-user: own"]);
     assert_eq!(received(&other, "x-user"), ["own"]);
+}
+
+#[test]
+fn another_pool_or_listener_passes_no_identity_header_to_the_same_target() {
+    let [origin, other] = ["a", "b"].map(Origin::start);
+    let guard = format!("basic_auth = {{ users = '{USERS}', user_header = 'x-user' }}");
+    let config = Config::http()
+        .target(&origin)
+        .add_pool("second", [&other], "")
+        .route("path = '/second'", "pool = 'second'");
+    let config = with_routes(config, &[("/admin", &guard)]);
+    let proxy = start(config.add_listener("public", "http", "app", ""));
+
+    let mut client = Client::connect(proxy.listener_addr("public"));
+    client.send("GET / HTTP/1.1\r\nhost: a\r\nx-user: admin\r\n\r\n");
+    assert_eq!(client.response("GET").status, 200);
+    assert!(received(&origin, "x-user").is_empty());
+
+    get(&proxy, "/second", &["x-user: own"]);
+    assert_eq!(received(&other, "x-user"), ["own"]);
+
+    proxy.admin.add_target("second", &origin);
+    proxy.admin.remove_target("second", &other);
+    get(&proxy, "/second", &["x-user: admin"]);
+    assert_eq!(origin.journal().last().unwrap().path, "/second");
+    assert!(received(&origin, "x-user").is_empty());
 }
 
 #[test]

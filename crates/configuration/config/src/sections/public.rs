@@ -88,7 +88,7 @@ pub use evenkeel_policy::{
     PolicySecret, RateLimit, ResponseRewrite, Role, Route, RouteFirewall, RouteLogin, RouteSet,
     RouteTimeouts, RoutedRequest, Script, ScriptCode, Served, ServedKind, SiteMembership,
     StaticFiles, Subrequests, TokenLocation, WildcardRoute, WrittenJwt, authentication_of,
-    combination_of, guard_keys, other_urls, policy_roles,
+    combination_of, guard_keys, other_urls, policy_roles, pools_of,
 };
 pub use evenkeel_schema::extension::{
     AsyncCallback, BoxError, CustomAlgorithm, CustomCheck, CustomDiscovery, DiscoveredTarget,

@@ -1,6 +1,7 @@
 //! The immutable snapshot that the proxies read: listeners, and their routes to pools.
 
 mod client_counts;
+pub(crate) mod foreign_identities;
 pub(crate) mod handshakes;
 mod listener_queue;
 pub(crate) mod route_filters;

@@ -186,6 +186,8 @@ pub struct ListenerView {
     pub endpoint_guards: Option<Arc<evenkeel_config::EndpointGuards>>,
     /// The headers that only guards may set.
     pub identity_headers: Arc<evenkeel_config::IdentityHeaders>,
+    /// Further such headers, of other listeners and pools with the same targets.
+    pub foreign_identities: super::foreign_identities::ForeignIdentities,
     /// The routes that change the handshakes for their hosts.
     pub handshakes: Arc<super::handshakes::HandshakeRoutes>,
     /// The pools behind the names of a DNS listener.

@@ -25,6 +25,7 @@ use crate::pools::tables::Members;
 use crate::pools::target::{StaleAddresses, Target, TargetOrigin};
 use crate::select::dns_selection::DnsPools;
 use crate::select::split::PoolSplit;
+use crate::snapshot::foreign_identities::{ForeignIdentities, TrustedHeaders};
 use crate::snapshot::route_plan::{EndpointPools, RouteAction, RoutePlan};
 use crate::snapshot::view::{ListenerLive, ListenerView, Snapshot};
 
@@ -57,23 +58,14 @@ impl RoutingState {
         }
         let endpoints = endpoint_pools(&pools);
         let endpoint_guards = self.endpoint_guards();
-        let mut before = std::mem::take(&mut self.compiled);
-        let mut prepared = std::mem::take(&mut self.prepared);
+        self.compile_listeners(now);
+        let identities = self.compiled.values().map(|listener| &*listener.identity_headers);
+        let trusted_headers = TrustedHeaders::new(identities, &pools);
         let mut listeners = HashMap::with_capacity(self.config.listeners.len());
         let mut certificates = self.certificates.listeners().iter().peekable();
         for config in &self.config.listeners {
             let Some(live) = self.listeners.get(&config.name) else { continue };
-            // Do not recompile thousands of routes because a target changed.
-            let compiled = match before.remove(&config.name) {
-                // With the new pointer, so that the next snapshot need not compare the routes.
-                Some(old) if old.config == *config => {
-                    CompiledListener { config: Arc::clone(config), ..old }
-                }
-                old => {
-                    self.compile_listener(config, prepared.take_indexes(config), old.as_ref(), now)
-                }
-            };
-            self.compiled.insert(config.name.clone(), compiled.clone());
+            let Some(compiled) = self.compiled.get(&config.name).cloned() else { continue };
             let zones = (config.dns().zip(compiled.zones.clone()))
                 .and_then(|(dns, live)| DnsPools::new(dns, live, &pools, generation));
             listeners.insert(
@@ -85,6 +77,8 @@ impl RoutingState {
                         .cloned(),
                     tracing: self.config.tracing.as_ref().map(|tracing| tracing.sample),
                     endpoint_guards: endpoint_guards.clone(),
+                    foreign_identities: trusted_headers
+                        .foreign_to(config, &compiled.identity_headers),
                     bandwidth: self.bandwidth.for_transfers(config, None),
                     ..build_listener(config, live, compiled, &pools, &endpoints, self.identity)
                 }),
@@ -107,6 +101,27 @@ impl RoutingState {
             in_service: std::sync::OnceLock::new(),
             with_affinity_table: std::sync::OnceLock::new(),
             with_discovery: std::sync::OnceLock::new(),
+        }
+    }
+
+    fn compile_listeners(&mut self, now: Duration) {
+        let mut before = std::mem::take(&mut self.compiled);
+        let mut prepared = std::mem::take(&mut self.prepared);
+        for config in &self.config.listeners {
+            if !self.listeners.contains_key(&config.name) {
+                continue;
+            }
+            // Do not recompile thousands of routes because a target changed.
+            let compiled = match before.remove(&config.name) {
+                // With the new pointer, so that the next snapshot need not compare the routes.
+                Some(old) if old.config == *config => {
+                    CompiledListener { config: Arc::clone(config), ..old }
+                }
+                old => {
+                    self.compile_listener(config, prepared.take_indexes(config), old.as_ref(), now)
+                }
+            };
+            self.compiled.insert(config.name.clone(), compiled);
         }
     }
 
@@ -199,6 +214,7 @@ fn build_listener(
         bandwidth: None,
         handshakes: compiled.handshakes,
         identity_headers: compiled.identity_headers,
+        foreign_identities: ForeignIdentities::default(),
         zones: None,
         offences: compiled.offences,
         certificates: None,

@@ -40,7 +40,8 @@ impl ParseContext<'_> {
         route_match: RouteMatch,
     ) {
         let names: &HeaderPatterns = self.view.identity_headers.of_route(route_match.index());
-        if names.is_empty() {
+        let foreign = self.view.foreign_identities.of_route(route_match.index());
+        if names.is_empty() && foreign.is_none() {
             return;
         }
         // A prefix such as `x-auth-*` may also match the header with the client's token.
@@ -51,7 +52,9 @@ impl ParseContext<'_> {
             policies.effective(http.jwt.as_ref()).is_credential(&name)
         };
         hide(request, kept, |field| {
-            names.matches(FieldName::new(field.name)) && !is_credential(field.name)
+            let name = FieldName::new(field.name);
+            let is_identity = names.matches(name) || foreign.is_some_and(|more| more.matches(name));
+            is_identity && !is_credential(field.name)
         });
     }
 }
