@@ -59,8 +59,6 @@ pub struct IdentityHeaders {
     pub login_routes: Vec<usize>,
     /// The indices of its routes that have `challenge`. No route of their hosts passes on a pass.
     pub challenge_routes: Vec<usize>,
-    /// Whether there are routes of either kind.
-    pub has_own_cookies: bool,
     /// Those that the targets of each pool get from its guards.
     pub of_pools: Vec<(PoolName, HeaderPatterns)>,
     of_routes: Vec<HeaderPatterns>,
@@ -100,9 +98,8 @@ impl IdentityHeaders {
         };
         let login_routes = indices(|policies| policies.access_control.login.is_some());
         let challenge_routes = indices(|policies| policies.challenge.is_some());
-        let has_own_cookies = !login_routes.is_empty() || !challenge_routes.is_empty();
         if all.is_empty() {
-            return Self { login_routes, challenge_routes, has_own_cookies, ..Self::default() };
+            return Self { login_routes, challenge_routes, ..Self::default() };
         }
 
         let removed = |pools: Vec<&PoolName>, site: Option<&RouteName>| {
@@ -124,7 +121,6 @@ impl IdentityHeaders {
             all: Arc::new(all.iter().collect()),
             login_routes,
             challenge_routes,
-            has_own_cookies,
         }
     }
 

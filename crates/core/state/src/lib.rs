@@ -137,6 +137,7 @@ pub use select::selection::{
 pub use select::split::{PoolSplit, SplitDraw};
 pub use snapshot::foreign_identities::ForeignIdentities;
 pub use snapshot::handshakes::HandshakeRoutes;
+pub use snapshot::login_listeners::LoginListener;
 pub use snapshot::route_filters::{
     ExportedRateLimit, FilterCompiler, FilterExports, FilterInput, FilterScope, RouteFilters,
 };

@@ -279,6 +279,28 @@ fn the_command_ends_only_that_users_sessions_on_all_nodes() {
 }
 
 #[test]
+fn another_port_passes_the_session_cookie_only_to_the_listener_with_the_login() {
+    let (origin, port) = (Origin::start("wiki"), reserve_port());
+    let config = Config::http()
+        .bind([&port])
+        .target(&origin)
+        .listener("http.trust_forwarded = true")
+        .route("host = 'wiki.test'", format!("pool = 'app'\nlogin.hashes.anna = '{HASH}'"))
+        .add_pool("inner", [&port], "")
+        .add_listener("other", "http", "app", "")
+        .add_listener("front", "http", "inner", "http.trust_forwarded = true");
+    let proxy = launch(config).start();
+    let mut browser = Browser::new(proxy.web());
+    post(&mut browser, "/_login/users/start?/", "anna", "secret", SAME_ORIGIN);
+
+    for listener in ["other", "front"] {
+        browser.proxy = proxy.listener_addr(listener);
+        assert_eq!(browser.fetch("/").status, 200, "{listener}");
+        assert_eq!(origin.journal().last().unwrap().header("cookie"), None, "{listener}");
+    }
+}
+
+#[test]
 fn the_command_creates_a_file_and_rejects_bad_input() {
     let team = Team::new("", TEAM);
     let path = team.dir.path().join("users");

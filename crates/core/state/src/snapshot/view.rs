@@ -188,6 +188,8 @@ pub struct ListenerView {
     pub identity_headers: Arc<evenkeel_config::IdentityHeaders>,
     /// Further such headers, of other listeners and pools with the same targets.
     pub foreign_identities: super::foreign_identities::ForeignIdentities,
+    /// All listeners that have a login, maybe including this one.
+    pub login_listeners: Arc<[super::login_listeners::LoginListener]>,
     /// The routes that change the handshakes for their hosts.
     pub handshakes: Arc<super::handshakes::HandshakeRoutes>,
     /// The pools behind the names of a DNS listener.

@@ -26,6 +26,7 @@ use crate::pools::target::{StaleAddresses, Target, TargetOrigin};
 use crate::select::dns_selection::DnsPools;
 use crate::select::split::PoolSplit;
 use crate::snapshot::foreign_identities::{ForeignIdentities, TrustedHeaders};
+use crate::snapshot::login_listeners::LoginListener;
 use crate::snapshot::route_plan::{EndpointPools, RouteAction, RoutePlan};
 use crate::snapshot::view::{ListenerLive, ListenerView, Snapshot};
 
@@ -61,6 +62,7 @@ impl RoutingState {
         self.compile_listeners(now);
         let identities = self.compiled.values().map(|listener| &*listener.identity_headers);
         let trusted_headers = TrustedHeaders::new(identities, &pools);
+        let login_listeners = self.login_listeners();
         let mut listeners = HashMap::with_capacity(self.config.listeners.len());
         let mut certificates = self.certificates.listeners().iter().peekable();
         for config in &self.config.listeners {
@@ -77,6 +79,7 @@ impl RoutingState {
                         .cloned(),
                     tracing: self.config.tracing.as_ref().map(|tracing| tracing.sample),
                     endpoint_guards: endpoint_guards.clone(),
+                    login_listeners: Arc::clone(&login_listeners),
                     foreign_identities: trusted_headers
                         .foreign_to(config, &compiled.identity_headers),
                     bandwidth: self.bandwidth.for_transfers(config, None),
@@ -123,6 +126,16 @@ impl RoutingState {
             };
             self.compiled.insert(config.name.clone(), compiled);
         }
+    }
+
+    fn login_listeners(&self) -> Arc<[LoginListener]> {
+        let with_login =
+            self.compiled.values().filter(|one| !one.identity_headers.login_routes.is_empty());
+        let describe = |one: &CompiledListener| LoginListener {
+            config: Arc::clone(&one.config),
+            identity_headers: Arc::clone(&one.identity_headers),
+        };
+        with_login.map(describe).collect()
     }
 
     /// Agents come and go far more often than the configuration changes, so the last result is reused.
@@ -215,6 +228,7 @@ fn build_listener(
         handshakes: compiled.handshakes,
         identity_headers: compiled.identity_headers,
         foreign_identities: ForeignIdentities::default(),
+        login_listeners: Arc::default(),
         zones: None,
         offences: compiled.offences,
         certificates: None,

@@ -215,7 +215,7 @@ pub(super) fn append_client_fields(
         }
     }
 
-    if !ctx.parse_ctx.view.identity_headers.login_routes.is_empty() {
+    if !ctx.parse_ctx.view.login_listeners.is_empty() {
         crate::filters::hide_login_cookies(head, ctx);
     }
 }

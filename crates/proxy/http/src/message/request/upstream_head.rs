@@ -28,8 +28,10 @@ pub(super) fn write_end_to_end(out: &mut Head, ctx: &RequestContext<'_>) {
         out.add("host", host.as_bytes());
     }
     out.add_received(&request.fields, skip);
-    if parse_ctx.view.identity_headers.has_own_cookies {
+    if !parse_ctx.view.login_listeners.is_empty() {
         hide_login_cookies(out, ctx);
+    }
+    if !parse_ctx.view.identity_headers.challenge_routes.is_empty() {
         hide_passes(out, ctx);
     }
     if request.kinds.has(FieldKind::MaxForwards) {

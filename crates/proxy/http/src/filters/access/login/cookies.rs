@@ -18,7 +18,7 @@ const ALL_PREFIXES: [&str; 3] = [PREFIXES[0], PREFIXES[1], PATH_PREFIXES[1]];
 /// login, such cookies belong to another balancer behind this one, so they stay.
 #[inline(never)]
 pub(crate) fn hide_login_cookies(head: &mut Head, ctx: &RequestContext<'_>) {
-    if has_login_cookie(head) && host_has_login(ctx) {
+    if has_login_cookie(head) && (host_has_login(ctx) || other_port_has_login(ctx)) {
         remove_cookies(head, &ALL_PREFIXES, &mut ctx.parse_ctx.buffers.byte_vec());
     }
 }
@@ -35,6 +35,24 @@ fn host_has_login(ctx: &RequestContext<'_>) -> bool {
 
     matched.is_some_and(|route| route.policies.access_control.login.is_some())
         || reachable(view, logins, ctx.request.host_name(), matched).next().is_some()
+}
+
+/// A listener that is itself the target of the request needs its cookies.
+fn other_port_has_login(ctx: &RequestContext<'_>) -> bool {
+    let view = ctx.parse_ctx.view;
+    let pool = ctx.route_match.pool(view, ctx.pool_index);
+    let targets = || pool.iter().flat_map(|pool| &pool.targets);
+
+    let mut has_login = false;
+    for other in view.login_listeners.iter().filter(|other| other.config.name != view.config.name) {
+        if other.has_login_for(ctx.request.host_name()) {
+            if targets().any(|target| other.is_at(&target.address)) {
+                return false;
+            }
+            has_login = true;
+        }
+    }
+    has_login
 }
 
 #[derive(Debug, Clone)]
