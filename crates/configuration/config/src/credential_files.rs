@@ -37,6 +37,14 @@ impl CredentialFile {
         path
     }
 
+    /// A content that admits nobody. `unknown` is a random token.
+    pub fn withdrawn(&self, unknown: Secret) -> Credentials {
+        match self {
+            Self::Users(_) => Credentials::Users(Arc::default()),
+            Self::Token(_) => Credentials::Token(unknown),
+        }
+    }
+
     /// Checks its text as a reload would.
     ///
     /// # Errors

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_auth::jwt::VerifyingKeys;
+use evenkeel_auth::jwt::{KeySetError, VerifyingKeys};
 use evenkeel_config::limits::MAX_CERTIFICATE_BYTES;
 use evenkeel_config::{JwksLocation, SecretSource};
 use evenkeel_discovery::{MAX_RETRY_DELAY, NameResolver};
@@ -36,6 +36,8 @@ struct KeySetSource {
     names: NameResolver,
     /// Whether the latest fetch has brought new keys; `None` if it has failed.
     are_keys_new: Option<bool>,
+    /// The latest fetch has found that the source no longer has the keys in use, and no others either.
+    is_withdrawn: bool,
 }
 
 struct FetchedKeys {
@@ -63,7 +65,19 @@ pub(super) async fn follow(
         }
     };
 
-    keep_fresh(KeySetSource { set, location, names, are_keys_new: None }, startup).await;
+    keep_fresh(
+        KeySetSource { set, location, names, are_keys_new: None, is_withdrawn: false },
+        startup,
+    )
+    .await;
+}
+
+impl KeyLocation {
+    /// An empty response is a fault of its server, while an empty file is how a secret is withdrawn.
+    fn has_no_keys(&self, text: &[u8]) -> bool {
+        matches!(self, Self::File(_)) && text.trim_ascii().is_empty()
+            || matches!(VerifyingKeys::jwks(text), Err(KeySetError::NoUsableKey))
+    }
 }
 
 impl Source for KeySetSource {
@@ -73,6 +87,7 @@ impl Source for KeySetSource {
     async fn fetch(&mut self) -> Result<Option<FetchedKeys>, DocumentError> {
         self.set.refresher.begin_fetch();
         self.are_keys_new = Some(false);
+        self.is_withdrawn = false;
 
         let text = match &mut self.location {
             KeyLocation::Url(client) => Some(client.fetch(&self.set.source).await?),
@@ -80,6 +95,7 @@ impl Source for KeySetSource {
         };
         let Some(text) = text else { return Ok(None) };
 
+        self.is_withdrawn = self.location.has_no_keys(&text);
         let keys = self.set.source.location.read(&text).map_err(String::from)?;
         Ok(Some(FetchedKeys { keys, text }))
     }
@@ -102,6 +118,9 @@ impl Source for KeySetSource {
             file.invalidate();
         }
 
+        if failures >= FAILURE_THRESHOLD && self.is_withdrawn && self.set.is_known() {
+            self.names.registry().credentials().withdraw_keys(&self.set);
+        }
         if failures >= FAILURE_THRESHOLD || !self.set.is_known() {
             self.names.registry().credentials().record_keys(&self.set, Err(&error));
         }

@@ -1,7 +1,7 @@
 //! Follows the files with passwords and tokens, so that a removed user loses access without a reload.
 //!
 //! A file is read once it has been unchanged for a whole interval, because `htpasswd` writes in place.
-//! One that cannot be used keeps its last content, and is reported.
+//! One that cannot be used keeps its last content, and is reported. An emptied one admits nobody.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -9,8 +9,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use data_encoding::HEXLOWER;
 use evenkeel_config::limits::MAX_USERS_BYTES;
-use evenkeel_config::{Config, CredentialFile, Credentials};
+use evenkeel_config::{Config, CredentialFile, Credentials, Secret};
+use evenkeel_net::random_bytes;
 use evenkeel_net::task::spawn_blocking;
 use evenkeel_state::Limit;
 use tracing::warn;
@@ -36,6 +38,8 @@ struct FollowedFile {
     has_changed: bool,
     /// The content of `version`, once that has been read.
     content: Option<Credentials>,
+    /// `content` is not that of the file, and admits nobody.
+    is_withdrawn: bool,
     is_reported: bool,
     error: Option<String>,
 }
@@ -113,7 +117,9 @@ impl Files {
             match config.set_credentials(file, content) {
                 Ok(is_new) => {
                     is_changed |= is_new;
-                    followed.error = None;
+                    if !followed.is_withdrawn {
+                        followed.error = None;
+                    }
                 }
                 Err(error) => followed.error = Some(error.to_string()),
             }
@@ -134,7 +140,12 @@ impl Files {
             let name = file.path().to_string_lossy();
             balancer.registry.limits().report_for(Limit::CredentialFile, &name, 3 * POLL_INTERVAL);
             if !std::mem::replace(&mut followed.is_reported, true) {
-                warn!("{name} cannot be used, so its last content stays in force: {error}");
+                let effect = if followed.is_withdrawn {
+                    "it admits nobody"
+                } else {
+                    "its last content stays in force"
+                };
+                warn!("{name} cannot be used, so {effect}: {error}");
             }
         }
     }
@@ -148,9 +159,11 @@ impl FollowedFile {
         }
 
         let text = read_regular(path, MAX_USERS_BYTES).map_err(|error| error.to_string());
+        let is_empty = text.as_ref().is_ok_and(|text| text.trim().is_empty());
         let content = text.and_then(|text| file.parse(&text).map_err(|error| error.to_string()));
         self.error = content.as_ref().err().cloned();
-        self.content = content.ok();
+        self.is_withdrawn = content.is_err() && is_empty;
+        self.content = if self.is_withdrawn { withdrawn(file) } else { content.ok() };
         self.content.is_some()
     }
 
@@ -166,4 +179,10 @@ impl FollowedFile {
         *self = Self { version: Some(version), has_changed, ..Self::default() };
         true
     }
+}
+
+/// `None` only without random numbers.
+fn withdrawn(file: &CredentialFile) -> Option<Credentials> {
+    let unknown = Secret(HEXLOWER.encode(&random_bytes::<32>()?));
+    Some(file.withdrawn(unknown))
 }

@@ -4,6 +4,7 @@ mod address_lists;
 mod admin_rights;
 mod combinations;
 mod countries;
+mod credential_files;
 mod credentials;
 mod endpoints;
 mod firewall;

@@ -57,6 +57,11 @@ impl CredentialCommands<'_> {
         is_new
     }
 
+    /// Lets a set verify no token until it gets new keys.
+    pub fn withdraw_keys(self, set: &KeySet) {
+        set.put(Arc::new(VerifyingKeys::none()));
+    }
+
     /// Reports the keys that were left out of a set that has just been applied.
     pub fn report_skipped_keys(self, set: &KeySet, skipped: String) {
         let source = set.source.location.shown_name().unwrap_or_default();

@@ -206,8 +206,8 @@ impl Limit {
                 other ports are dropped"
                 .into(),
             Self::CredentialFile => format!(
-                "{subject} cannot be used, so its earlier passwords or token stay valid; the log \
-                 has the cause"
+                "{subject} cannot be used; the log has the cause, and says whether its earlier \
+                 passwords or token stay valid"
             ),
             Self::HostsFile => "The hosts file is so large that its end is ignored".into(),
             Self::StoppedContainers => "So many containers have stopped that requests do not \

@@ -140,6 +140,11 @@ impl VerifyingKeys {
         Ok(Self { json: Some(json.into()), ..Self::new(json, keys)? })
     }
 
+    /// A set that verifies no token, for a source that has withdrawn all its keys.
+    pub fn none() -> Self {
+        Self { keys: Vec::new(), digest: [0; 32], json: None }
+    }
+
     /// Identifies each key with its algorithm and name, however its file is formatted.
     pub fn fingerprints(&self) -> impl Iterator<Item = Vec<u8>> {
         self.keys.iter().map(|key| {
