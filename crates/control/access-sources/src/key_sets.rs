@@ -10,7 +10,8 @@ use evenkeel_auth::jwt::{KeySetError, VerifyingKeys};
 use evenkeel_config::limits::MAX_CERTIFICATE_BYTES;
 use evenkeel_config::{JwksLocation, SecretSource};
 use evenkeel_discovery::{MAX_RETRY_DELAY, NameResolver};
-use evenkeel_disk::WatchedFile;
+use evenkeel_disk::{UnreadableChanges, WatchedFile};
+use evenkeel_net::task::spawn_blocking;
 use evenkeel_state::KeySet;
 use tokio::time::timeout;
 
@@ -38,6 +39,7 @@ struct KeySetSource {
     are_keys_new: Option<bool>,
     /// The latest fetch has found that the source no longer has the keys in use, and no others either.
     is_withdrawn: bool,
+    unreadable: UnreadableChanges,
 }
 
 struct FetchedKeys {
@@ -66,7 +68,14 @@ pub(super) async fn follow(
     };
 
     keep_fresh(
-        KeySetSource { set, location, names, are_keys_new: None, is_withdrawn: false },
+        KeySetSource {
+            set,
+            location,
+            names,
+            are_keys_new: None,
+            is_withdrawn: false,
+            unreadable: UnreadableChanges::default(),
+        },
         startup,
     )
     .await;
@@ -91,7 +100,12 @@ impl Source for KeySetSource {
 
         let text = match &mut self.location {
             KeyLocation::Url(client) => Some(client.fetch(&self.set.source).await?),
-            KeyLocation::File(file) => read_changed(file, MAX_CERTIFICATE_BYTES).await?,
+            KeyLocation::File(file) => {
+                let (mut unreadable, path) = (self.unreadable, file.path().to_owned());
+                (self.is_withdrawn, self.unreadable) =
+                    spawn_blocking(move || (unreadable.poll(&path), unreadable)).await?;
+                read_changed(file, MAX_CERTIFICATE_BYTES).await?
+            }
         };
         let Some(text) = text else { return Ok(None) };
 

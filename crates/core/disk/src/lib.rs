@@ -29,4 +29,4 @@ pub use replace::{
 pub use spelling::is_spelled_exactly;
 pub use spool::{Spool, SpoolLimits};
 pub use threads::{DiskTask, spawn};
-pub use watched::{WatchedFile, describe_io_error, file_version};
+pub use watched::{UnreadableChanges, WatchedFile, describe_io_error, file_version};

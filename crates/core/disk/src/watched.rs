@@ -45,6 +45,32 @@ pub struct WatchedFile {
     version: Option<u64>,
 }
 
+/// Notices that a file has got new content which this process may not read. A process that has dropped its
+/// privileges may still have the old content.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct UnreadableChanges {
+    /// That of the first poll, or of the last one at which the file was readable.
+    known: Option<FileStamp>,
+}
+
+impl UnreadableChanges {
+    /// Whether the file has such content now.
+    pub fn poll(&mut self, path: &Path) -> bool {
+        let Some(about) = path.metadata().ok().filter(Metadata::is_file) else { return false };
+        let stamp = FileStamp::of(&about);
+        if *self.known.get_or_insert(stamp) == stamp {
+            return false;
+        }
+
+        let is_denied =
+            File::open(path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied);
+        if !is_denied {
+            self.known = Some(stamp);
+        }
+        is_denied
+    }
+}
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 struct FileStamp {
     inode: u64,

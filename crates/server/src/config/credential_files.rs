@@ -1,7 +1,8 @@
 //! Follows the files with passwords and tokens, so that a removed user loses access without a reload.
 //!
 //! A file is read once it has been unchanged for a whole interval, because `htpasswd` writes in place.
-//! One that cannot be used keeps its last content, and is reported. An emptied one admits nobody.
+//! One that cannot be used keeps its last content, and is reported. An emptied one admits nobody, and
+//! neither does one whose new content the process may not read.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
@@ -12,6 +13,7 @@ use std::time::Duration;
 use data_encoding::HEXLOWER;
 use evenkeel_config::limits::MAX_USERS_BYTES;
 use evenkeel_config::{Config, CredentialFile, Credentials, Secret};
+use evenkeel_disk::UnreadableChanges;
 use evenkeel_net::random_bytes;
 use evenkeel_net::task::spawn_blocking;
 use evenkeel_state::Limit;
@@ -40,6 +42,7 @@ struct FollowedFile {
     content: Option<Credentials>,
     /// `content` is not that of the file, and admits nobody.
     is_withdrawn: bool,
+    unreadable: UnreadableChanges,
     is_reported: bool,
     error: Option<String>,
 }
@@ -154,6 +157,7 @@ impl Files {
 impl FollowedFile {
     /// Returns whether it has read new content.
     fn poll(&mut self, file: &CredentialFile, path: &Path) -> bool {
+        let is_unreadable = self.unreadable.poll(path);
         if self.forget_if_changed(file, path) || self.content.is_some() {
             return false;
         }
@@ -162,7 +166,7 @@ impl FollowedFile {
         let is_empty = text.as_ref().is_ok_and(|text| text.trim().is_empty());
         let content = text.and_then(|text| file.parse(&text).map_err(|error| error.to_string()));
         self.error = content.as_ref().err().cloned();
-        self.is_withdrawn = content.is_err() && is_empty;
+        self.is_withdrawn = content.is_err() && (is_empty || is_unreadable);
         self.content = if self.is_withdrawn { withdrawn(file) } else { content.ok() };
         self.content.is_some()
     }
@@ -176,7 +180,12 @@ impl FollowedFile {
         }
 
         let has_changed = self.version.is_some();
-        *self = Self { version: Some(version), has_changed, ..Self::default() };
+        *self = Self {
+            version: Some(version),
+            has_changed,
+            unreadable: self.unreadable,
+            ..Self::default()
+        };
         true
     }
 }

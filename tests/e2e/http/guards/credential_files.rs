@@ -1,8 +1,10 @@
 //! Files with keys, tokens and passwords that are emptied, unreadable or broken.
 
-use evenkeel_testkit::{AdminClient, Config, Origin, TempDir, WAIT_TIMEOUT, wait_until};
+use std::os::unix::fs::PermissionsExt;
 
-use super::helpers::{KEYS, bearer, get};
+use evenkeel_testkit::{AdminClient, Config, Origin, TempDir, WAIT_TIMEOUT, skip, wait_until};
+
+use super::helpers::{KEYS, PASSWORD, USERS, bearer, get};
 use crate::support::{launch, start};
 
 #[test]
@@ -48,4 +50,39 @@ fn a_source_without_keys_verifies_no_token() {
     }
     dir.write("keys.pem", &keys);
     wait_until("the keys", WAIT_TIMEOUT, || reason("/pem") == "-");
+}
+
+#[test]
+fn a_changed_password_file_that_only_root_can_read_admits_nobody() {
+    if !evenkeel_net::process::is_root() {
+        skip!("only root has privileges to drop");
+    }
+    let (origin, dir) = (Origin::start("a"), TempDir::new());
+    let users = std::fs::read_to_string(USERS).unwrap();
+    let file = dir.write("users", &users);
+    let set_mode =
+        |path, mode| std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
+    set_mode(dir.path(), 0o755);
+    set_mode(&file, 0o600);
+
+    let config = Config::http()
+        .target(&origin)
+        .top_level(dir.expand("state_dir = '{dir}/state'"))
+        .route("path = '/'", format!("pool = 'app'\nbasic_auth.users = {file:?}"))
+        .append("[privileges]\nuser = '4711'\ngroup = '4712'");
+    let proxy = start(config);
+    let status = || get(&proxy, "/", &[PASSWORD]).status;
+    assert_eq!(status(), 200);
+
+    // The first poll may come after the first write.
+    wait_until("the withdrawal", WAIT_TIMEOUT, || {
+        if !proxy.stderr().contains("users cannot be used") {
+            std::fs::write(&file, &users).unwrap();
+        }
+        proxy.wait_stderr("so it admits nobody", WAIT_TIMEOUT / 3).is_some()
+    });
+    assert_eq!(status(), 401);
+
+    set_mode(&file, 0o644);
+    wait_until("the readable file", WAIT_TIMEOUT, || status() == 200);
 }
