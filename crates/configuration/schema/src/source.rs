@@ -161,6 +161,12 @@ pub trait Source {
         false
     }
 
+    /// Whether the configuration is for a process that starts. A file that only some sites need is then a
+    /// hint if it cannot be used, since no running configuration would go on serving the other sites.
+    fn is_starting(&self) -> bool {
+        false
+    }
+
     /// The authorities that were last read from these files, in case they are broken now.
     fn last_authorities(&self, _paths: &[&str]) -> Option<Arc<TrustStore>> {
         None

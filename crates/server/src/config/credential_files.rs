@@ -21,6 +21,7 @@ use tracing::warn;
 
 use crate::balancer::Balancer;
 use crate::config::loader::read_regular;
+use crate::process::privileges;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -138,11 +139,16 @@ impl Files {
     }
 
     fn report(&mut self, balancer: &Balancer) {
-        for (file, followed) in self.0.iter_mut().filter(|(_, one)| one.has_changed) {
+        // The start has read the same files, unless it had more privileges or another source.
+        let reads_as_start = balancer.file.is_some() && !privileges::are_dropped();
+        for (file, followed) in
+            self.0.iter_mut().filter(|(_, one)| one.has_changed || reads_as_start)
+        {
             let Some(error) = &followed.error else { continue };
             let name = file.path().to_string_lossy();
             balancer.registry.limits().report_for(Limit::CredentialFile, &name, 3 * POLL_INTERVAL);
-            if !std::mem::replace(&mut followed.is_reported, true) {
+            // The start has logged an unchanged file.
+            if followed.has_changed && !std::mem::replace(&mut followed.is_reported, true) {
                 let effect = if followed.is_withdrawn {
                     "it admits nobody"
                 } else {

@@ -569,6 +569,10 @@ impl Source for FileSource {
         self.keeps_certificates
     }
 
+    fn is_starting(&self) -> bool {
+        self.start.is_some()
+    }
+
     fn last_authorities(&self, paths: &[&str]) -> Option<Arc<evenkeel_tls::TrustStore>> {
         evenkeel_config::last_authorities(self, paths)
     }

@@ -10,7 +10,7 @@ use evenkeel_testkit::{
 };
 
 use super::helpers::{get, received};
-use crate::support::{launch, run_in, start};
+use crate::support::{run_in, start};
 
 const LISTED: &str = "192.0.2.1";
 const OTHER: &str = "198.51.100.1";
@@ -77,9 +77,12 @@ fn a_file_is_followed_and_keeps_its_last_valid_content() {
     std::fs::remove_file(&file).unwrap();
     wait_problem(&proxy, "may be out of date");
     assert!(is_listed(&proxy, OTHER));
-    assert!(launch(config(&keys)).try_start().is_err());
+    let restarted = start(config(&keys));
+    assert_eq!(statuses(&restarted, LISTED), [403, 403]);
+    wait_until("the problem", WAIT_TIMEOUT, || problem(&restarted).is_some());
 
     dir.write("list.txt", LISTED);
+    wait_until("the first content", WAIT_TIMEOUT, || is_listed(&restarted, LISTED));
     wait_until("the repair", WAIT_TIMEOUT, || {
         is_listed(&proxy, LISTED) && problem(&proxy).is_none()
     });

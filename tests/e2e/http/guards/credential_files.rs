@@ -2,7 +2,9 @@
 
 use std::os::unix::fs::PermissionsExt;
 
-use evenkeel_testkit::{AdminClient, Config, Origin, TempDir, WAIT_TIMEOUT, skip, wait_until};
+use evenkeel_testkit::{
+    AdminClient, Config, Origin, TempDir, WAIT_TIMEOUT, reserve_port, skip, wait_until,
+};
 
 use super::helpers::{KEYS, PASSWORD, USERS, bearer, get};
 use crate::support::{launch, start};
@@ -28,7 +30,7 @@ fn an_emptied_token_file_admits_nobody_until_it_has_a_token_again() {
 
 #[test]
 fn a_source_without_keys_verifies_no_token() {
-    let jwks = include_str!("../../../../crates/protocols/auth/tests/jwt/jwks.json");
+    let jwks = include_str!("../../real/tokens/one.json");
     let (origin, dir) = (Origin::start("a"), TempDir::new());
     let keys = std::fs::read_to_string(KEYS).unwrap();
     let (pem, set) = (dir.write("keys.pem", &keys), dir.write("keys.json", jwks));
@@ -38,10 +40,13 @@ fn a_source_without_keys_verifies_no_token() {
             "path = '/pem'",
             format!("pool = 'app'\njwt = {{ public_key = {pem:?}, audience = 'shop' }}"),
         )
-        .route("path = '/set'", format!("pool = 'app'\njwt.jwks = {set:?}"));
+        .route(
+            "path = '/set'",
+            format!("pool = 'app'\njwt = {{ jwks = {set:?}, audience = 'shop' }}"),
+        );
     let proxy = start(config);
     let reason = |path| get(&proxy, path, &[&bearer("anna")]).status_and_reason().1.to_owned();
-    assert_eq!(reason("/pem"), "-");
+    assert_eq!(["/pem", "/set"].map(reason), ["-", "-"]);
 
     dir.write("keys.pem", "\n");
     dir.write("keys.json", r#"{"keys": []}"#);
@@ -58,6 +63,7 @@ fn a_changed_password_file_that_only_root_can_read_admits_nobody() {
         skip!("only root has privileges to drop");
     }
     let (origin, dir) = (Origin::start("a"), TempDir::new());
+    let port = reserve_port();
     let users = std::fs::read_to_string(USERS).unwrap();
     let file = dir.write("users", &users);
     let set_mode =
@@ -69,6 +75,7 @@ fn a_changed_password_file_that_only_root_can_read_admits_nobody() {
         .target(&origin)
         .top_level(dir.expand("state_dir = '{dir}/state'"))
         .route("path = '/'", format!("pool = 'app'\nbasic_auth.users = {file:?}"))
+        .append(format!("[admin]\nbind = '{port}'"))
         .append("[privileges]\nuser = '4711'\ngroup = '4712'");
     let proxy = start(config);
     let status = || get(&proxy, "/", &[PASSWORD]).status;
@@ -85,4 +92,31 @@ fn a_changed_password_file_that_only_root_can_read_admits_nobody() {
 
     set_mode(&file, 0o644);
     wait_until("the readable file", WAIT_TIMEOUT, || status() == 200);
+}
+
+#[test]
+fn a_start_with_broken_passwords_and_missing_pages_serves_the_other_routes() {
+    let (origin, dir) = (Origin::start("a"), TempDir::new());
+    dir.write("users", "fred:abJnggxhB/yWI\n");
+    let guard = "basic_auth.users = '{dir}/users'\nerrors.pages.401 = '{dir}/401.html'";
+    let config = Config::http()
+        .target(&origin)
+        .route("path = '/staff'", format!("pool = 'app'\n{}", dir.expand(guard)))
+        .route(
+            "path = '/page'",
+            dir.expand("respond = { status = 200, file = '{dir}/page.html' }"),
+        );
+    let proxy = start(config);
+
+    assert_eq!(["/", "/page"].map(|path| get(&proxy, path, &[]).status), [200, 404]);
+    let rejected = get(&proxy, "/staff", &[PASSWORD, "accept: text/html"]);
+    assert!(rejected.status == 401 && rejected.text().contains("401"), "{}", rejected.text());
+    wait_until("the problem", WAIT_TIMEOUT, || {
+        proxy.admin.status().problems.iter().any(|own| own.message.contains("users cannot be used"))
+    });
+
+    dir.write("users", &std::fs::read_to_string(USERS).unwrap());
+    wait_until("the users", WAIT_TIMEOUT, || get(&proxy, "/staff", &[PASSWORD]).status == 200);
+    let reload = proxy.admin.request("POST", "/api/v1/reload", "");
+    assert!(reload.status >= 400 && reload.text().contains("401.html"), "{}", reload.text());
 }

@@ -230,7 +230,12 @@ fn read_file(
 
     if let Err(cause) = &parsed {
         let message = format!("cannot read the list {file:?}: {cause}");
-        report(reader.cx, &position, message, is_running);
+        if reader.cx.source().is_starting() || running.is_some_and(|list| !list.content.is_known())
+        {
+            reader.cx.hint(&position, message, "its rules reject every client until it is fixed");
+        } else {
+            report(reader.cx, &position, message, is_running);
+        }
     }
     (path, parsed.ok())
 }

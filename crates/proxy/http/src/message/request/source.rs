@@ -67,6 +67,7 @@ impl Request {
             RouteAction::Reject(reason) => Source::Error(*reason),
             RouteAction::Respond { status, body } => {
                 match self.route_match.route(view).and_then(Route::respond_file) {
+                    Some(page) if page.is_missing => Source::Error(Reason::FileMissing),
                     Some(page) => Source::FixedPage(*status, page),
                     None => Source::Fixed(*status, body),
                 }

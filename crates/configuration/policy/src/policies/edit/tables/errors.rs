@@ -35,6 +35,8 @@ pub struct Page {
     pub name: Box<str>,
     /// Its bytes; UTF-8 for an error page.
     pub content: Arc<[u8]>,
+    /// The file could not be used when the process started, so there is no content.
+    pub is_missing: bool,
 }
 
 impl ErrorPages {
@@ -51,7 +53,7 @@ impl ErrorPages {
         let count = if is_no_error { 1 } else { keys.len() };
         keys[..count]
             .iter()
-            .find_map(|key| self.pages.iter().find(|(own, _)| own == key))
+            .find_map(|key| self.pages.iter().find(|(own, page)| own == key && !page.is_missing))
             .map(|(_, page)| page)
     }
 }
@@ -60,10 +62,29 @@ impl Page {
     /// Reads the file that `item` names.
     pub fn read(item: &Item<'_>) -> Option<Self> {
         let name = item.plain()?;
-        let report = |cause| item.problem(format!("{name:?} cannot be read: {cause}"), None);
-        let read = || item.cx.source().page_file(name).map(Arc::from).map_err(report).ok();
-        let content = item.cx.shared::<ParsedFiles>().pages.get_or_read(&[name], read)?;
-        Some(Self { name: name.into(), content })
+        let read = || {
+            let content = item.cx.source().page_file(name);
+            content.map(Arc::from).map_err(|cause| report(item, name, &cause)).ok()
+        };
+        Self::of(item, name, item.cx.shared::<ParsedFiles>().pages.get_or_read(&[name], read))
+    }
+
+    fn of(item: &Item<'_>, name: &str, content: Option<Arc<[u8]>>) -> Option<Self> {
+        let is_missing = content.is_none();
+        if is_missing && !item.cx.source().is_starting() {
+            return None;
+        }
+        Some(Self { name: name.into(), content: content.unwrap_or_default(), is_missing })
+    }
+}
+
+fn report(item: &Item<'_>, name: &str, cause: &dyn fmt::Display) {
+    let message = format!("{name:?} cannot be read: {cause}");
+    if item.cx.source().is_starting() {
+        let effect = "clients get a built-in error page until it is fixed and reloaded";
+        item.cx.hint(&item.position, message, effect);
+    } else {
+        item.problem(message, None);
     }
 }
 
@@ -84,14 +105,18 @@ fn error_page(key: &str, item: &Item<'_>) -> Option<(String, Page)> {
         );
         return None;
     }
-    let Page { name, content } = Page::read(item)?;
-    let report = |error| item.problem(format!("{name:?} cannot be read: {error}"), None);
+    let page = Page::read(item)?;
+    if page.is_missing {
+        return Some((key.to_owned(), page));
+    }
+
+    let Page { name, content, .. } = page;
     let decode = || {
-        let text = decode_text(&content).map_err(report).ok()?;
+        let text = decode_text(&content).map_err(|error| report(item, &name, &error)).ok()?;
         let is_unchanged = text.as_bytes() == &*content;
         Some(if is_unchanged { Arc::clone(&content) } else { text.as_bytes().into() })
     };
 
-    let content = item.cx.shared::<ParsedFiles>().error_pages.get_or_read(&[&name], decode)?;
-    Some((key.to_owned(), Page { name, content }))
+    let content = item.cx.shared::<ParsedFiles>().error_pages.get_or_read(&[&name], decode);
+    Some((key.to_owned(), Page::of(item, &name, content)?))
 }

@@ -101,23 +101,27 @@ fn read_user_header(reader: &Reader<'_, BasicAuthKeys>) -> Option<String> {
 
 /// Reads and parses a password file. Problems are reported at `item`.
 pub fn read_users(item: &Item<'_>, file: &str) -> Option<Users> {
-    let reject = |what: String, advice: &str| {
-        item.problem(format!("cannot read the users in {file:?}: {what}"), Some(advice.into()));
+    let text = item.cx.source().users_file(file);
+    let users =
+        text.map_err(|error| (error, "check the path and its permissions")).and_then(|text| {
+            let advice = "each line is NAME:HASH, as `htpasswd -B` writes it";
+            Users::parse(&text).map_err(|bad| (format!("line {}: {}", bad.line, bad.what), advice))
+        });
+
+    let (what, advice) = match users {
+        Ok(users) => {
+            hint_at_users(item, file, &users);
+            return Some(users);
+        }
+        Err(fault) => fault,
     };
-    let text = item
-        .cx
-        .source()
-        .users_file(file)
-        .map_err(|error| reject(error, "check the path and its permissions"));
-    let users = Users::parse(&text.ok()?).map_err(|bad| {
-        reject(
-            format!("line {}: {}", bad.line, bad.what),
-            "each line is NAME:HASH, as `htpasswd -B` writes it",
-        );
-    });
-    let users = users.ok()?;
-    hint_at_users(item, file, &users);
-    Some(users)
+    let message = format!("cannot read the users in {file:?}: {what}");
+    if item.cx.source().is_starting() {
+        item.cx.hint(&item.position, message, "every password is rejected until it is fixed");
+        return Some(Users::default());
+    }
+    item.problem(message, Some(advice.into()));
+    None
 }
 
 fn hint_at_users(item: &Item<'_>, file: &str, users: &Users) {
