@@ -54,6 +54,11 @@ impl Caller {
         }
     }
 
+    /// Whether it is one of the balancer's own processes, which forwards a request to a unix socket.
+    pub(crate) fn is_balancer(self, control: &dyn ProcessControl) -> bool {
+        matches!(self, Self::Unix { pid: Some(pid), .. } if control.process_ids().contains(&pid))
+    }
+
     /// A proxy's connection says nothing about its client.
     pub(crate) fn unless_proxied(self, headers: &HeaderMap) -> Self {
         let names = ["forwarded", "x-forwarded-for", "via"];
@@ -200,7 +205,7 @@ enum Denial {
     User(u32),
     #[error(
         "the caller is unknown, as behind a proxy or without /proc: set `admin.token`, or bind the \
-         API to a unix socket"
+         API to a unix socket, and give every site that leads there a `login`"
     )]
     Unknown,
 }

@@ -17,6 +17,7 @@ mod dashboard;
 mod durability;
 mod error;
 mod extract;
+mod guarded_site;
 mod handlers;
 mod metrics;
 mod middleware;

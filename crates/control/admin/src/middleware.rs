@@ -9,13 +9,14 @@ use axum::extract::{Request, State};
 use axum::http::{HeaderValue, Version, header};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use evenkeel_types::{ClientAddr, Reason};
+use evenkeel_types::{BindAddr, ClientAddr, Reason};
 use tokio::sync::watch;
 
 use crate::access::{check_content_type, check_origin};
 use crate::app::{ApiResult, AppState, PeerInfo};
 use crate::caller::Caller;
 use crate::control::ApiRejection;
+use crate::guarded_site::is_only_behind_guards;
 use crate::node_forwarding;
 
 /// Tells a client, such as the dashboard, that its token only reads.
@@ -29,6 +30,7 @@ pub(crate) async fn authorize(
     next: Next,
 ) -> Response {
     let mut peer: PeerInfo = request.extensions_mut().remove().unwrap_or_else(default_peer);
+    let sender = peer.caller;
     let only_reads = app.access.has_read_token(request.headers());
     let caller = if app.access.has_token(request.headers()) {
         Caller::Token
@@ -47,7 +49,7 @@ pub(crate) async fn authorize(
     }
     if admitted.is_ok() && app.access.needs_operator(request.uri().path()) {
         peer.caller = caller.identify(&peer.owner, &*app.control).await;
-        admitted = admit_operator(&app, &peer).await;
+        admitted = admit_operator(&app, &peer, sender).await;
         request.extensions_mut().insert(peer);
     }
 
@@ -133,15 +135,25 @@ fn label_with_credential(app: &AppState) -> Option<String> {
 }
 
 /// Admits root, the user of the process and `admin.group`. Without that key, the permissions of a
-/// unix socket decide, so that it can also admit its group, or be the target of a guarded site.
-async fn admit_operator(app: &AppState, peer: &PeerInfo) -> ApiResult<()> {
-    let config = Arc::clone(&app.registry.snapshot().config);
+/// unix socket decide, so that it can also admit its group. With it, the users of a guarded site that
+/// leads to the socket count as members. `sender` has opened the connection.
+async fn admit_operator(app: &AppState, peer: &PeerInfo, sender: Caller) -> ApiResult<()> {
+    let snapshot = app.registry.snapshot();
+    let config = &snapshot.config;
     let group = config.admin.as_ref().and_then(|admin| admin.group.clone());
     let has_restricted_socket = peer.client == ClientAddr::Unix
         && config.admin.as_ref().is_some_and(|admin| !admin.mode.admits_others());
     if group.is_none() && has_restricted_socket {
         return Ok(());
     }
+    if has_restricted_socket
+        && let Some(BindAddr::Unix(socket)) = config.admin.as_ref().map(|admin| &admin.bind)
+        && sender.is_balancer(&*app.control)
+        && is_only_behind_guards(socket, &snapshot)
+    {
+        return Ok(());
+    }
+    drop(snapshot);
     peer.caller.check_operator(group, &*app.control).await
 }
 

@@ -5,6 +5,7 @@ use std::os::unix::process::CommandExt;
 
 use evenkeel_testkit::{AdminClient, Config, Evenkeel, command, need, reserve_port, skip};
 
+use super::helpers::{PASSWORD, USERS, get};
 use crate::support::{launch, start};
 
 const NOBODY: u32 = 65_534;
@@ -122,6 +123,24 @@ fn a_request_through_a_listener_is_not_taken_for_the_user_of_the_process() {
         assert_eq!(relayed.request("PUT", &path, FILES).status_and_reason(), (403, "forbidden"));
         assert_eq!(proxy.admin.request("PUT", &path, FILES).status, 201);
     }
+}
+
+#[test]
+fn the_users_of_a_guarded_site_count_as_members_of_the_group() {
+    let socket = "unix:{dir}/admin.sock";
+    let guarded = Config::http()
+        .add_pool("api", [socket], "")
+        .route("path = '/api/**'", format!("pool = 'api'\nbasic_auth.users = '{USERS}'"))
+        .append(format!("[admin]\nbind = '{socket}'\ngroup = 'root'"));
+    let proxy = start(&guarded);
+    let status = |path| get(&proxy, path, &[PASSWORD]).status;
+    assert_eq!(["/api/v1/status", "/api/v1/config?credentials=1"].map(status), [200, 403]);
+
+    // The API cannot tell which route a request has taken.
+    proxy.reload(guarded.clone().route("host = 'metrics.test'", "pool = 'api'"));
+    assert_eq!(status("/api/v1/status"), 403);
+    proxy.reload(guarded.add_listener("relay", "tcp", "api", ""));
+    assert_eq!(status("/api/v1/status"), 403);
 }
 
 #[test]
