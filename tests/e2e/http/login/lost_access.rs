@@ -3,7 +3,7 @@
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 
-use evenkeel_testkit::ScriptedServer;
+use evenkeel_testkit::{ScriptedServer, TempDir, reserve_port};
 
 use super::passwords::{HASH, TEAM, Team, basic};
 use super::*;
@@ -78,6 +78,22 @@ fn a_new_secret_ends_the_websocket_of_a_session_without_a_refresh_token() {
 }
 
 #[test]
+fn a_new_secret_of_the_nodes_ends_a_session_that_workers_have_cached() {
+    let (dir, port) = (TempDir::new(), reserve_port());
+    let secret = dir.write("secret", &"a".repeat(32));
+    let sync =
+        format!("{TEAM}\n[sync]\nbind = '{port}'\npeers = ['{port}']\nsecret.file = {secret:?}");
+    let team = Team::new("", &sync);
+    let mut browser = team.logged_in("anna");
+    let mut statuses = || [(); 8].map(|()| browser.fetch("/").status);
+    assert_eq!(statuses(), [200; 8]);
+
+    dir.write("secret", &"b".repeat(32));
+    team.proxy.reload(&team.config);
+    assert_eq!(statuses(), [401; 8]);
+}
+
+#[test]
 fn a_removed_user_loses_a_websocket_that_upgrades_have_moved() {
     let team = Team::new("", TEAM);
     let [mut anna, mut ben] = ["anna", "ben"].map(|name| team.logged_in(name).open_websocket());
@@ -109,8 +125,9 @@ fn a_removed_user_of_basic_auth_loses_websockets_and_event_streams() {
         let hashes = users.iter().map(|name| format!("basic_auth.hashes.{name} = '{HASH}'"));
         let guard = hashes.collect::<Vec<_>>().join("\n");
         let config = Config::http().target(&origin).add_pool("events", [&events], "");
-        let config = config.route("header.x-events = '1'", format!("pool = 'events'\n{guard}"));
-        config.route("path = '/**'", format!("pool = 'app'\norder = 1\n{guard}"))
+        let config =
+            config.route("header.x-events = '1'", format!("pool = 'events'\norder = 1\n{guard}"));
+        config.route("path = '/**'", format!("pool = 'app'\n{guard}"))
     };
     let proxy = start_node(&config(&["anna", "ben"]));
     let browser = Browser::new(proxy.web());
@@ -118,10 +135,12 @@ fn a_removed_user_of_basic_auth_loses_websockets_and_event_streams() {
     let [mut anna, mut ben] =
         ["anna", "ben"].map(|name| browser.open_websocket_with(&basic(name, "secret")));
     let mut stream = browser.begin_request(&format!("x-events: 1\r\n{}", basic("ben", "secret")));
-    read_until(&mut stream, "data: 1\r\n");
+    read_until(&mut stream, "data: 1");
 
     proxy.reload(config(&["anna"]));
     ben.wait_for_close();
-    assert_eq!(stream.read(&mut [0]).unwrap(), 0);
+    let mut rest = String::new();
+    stream.read_to_string(&mut rest).unwrap();
+    assert_eq!(rest.trim(), "", "the stream must not look complete");
     assert!(anna.echoes());
 }

@@ -41,8 +41,8 @@ use crate::filters::{
 };
 use crate::message::request_context::prefers_html;
 
-/// In the key of a cached decision: it is for the name in `Authorization`. For a cookie, that number says
-/// whether the client uses TLS.
+/// In the key of a cached decision: it is for the name in `Authorization`. For a cookie, see
+/// [`Login::cookie_scope`].
 const BASIC_SCOPE: u64 = 2;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
@@ -112,10 +112,18 @@ impl Login {
     fn decide(&self, ctx: &RequestContext<'_>) -> Option<Rc<Decision>> {
         let name = self.front().cookies.session(ctx.client.is_secure);
         cookies_named(ctx, name).find_map(|cookie| {
-            let key = TokenCacheKey::new([self.number, ctx.client.is_secure.into()], cookie);
+            let key = TokenCacheKey::new([self.number, self.cookie_scope(ctx)], cookie);
             let decision = Decision::cached(ctx, key, || self.open(ctx, cookie))?;
             (!decision.proof.is_logged_out(ctx.parse_ctx.worker)).then_some(decision)
         })
+    }
+
+    /// Whether the client uses TLS. A login without a secret of its own also depends on the snapshot,
+    /// since the nodes' secret can change while the filter stays.
+    fn cookie_scope(&self, ctx: &RequestContext<'_>) -> u64 {
+        let has_own_secret = self.config.provider.keys.is_some();
+        let generation = if has_own_secret { 0 } else { ctx.parse_ctx.worker.generation() };
+        (generation << 2) | u64::from(ctx.client.is_secure)
     }
 
     /// Returns the decision, and until when it holds.
