@@ -85,6 +85,20 @@ fn a_database_is_followed_and_keeps_its_last_valid_content() {
 }
 
 #[test]
+fn a_start_with_a_damaged_database_closes_only_the_routes_that_need_it() {
+    let dir = databases();
+    let file = dir.write("countries.mmdb", "<html>");
+    let config = config(&dir, "respond.status = 200\ndeny = 'country:DE'");
+    let proxy = start(config.route("path = '/open'", "respond.status = 200"));
+    assert_eq!(get(&proxy, "/open", &[]).status, 200);
+    assert!(!admits(&proxy, "198.51.100.1"));
+
+    fs::write(file, countries("DE")).unwrap();
+    wait_until("the database", WAIT_TIMEOUT, || admits(&proxy, "198.51.100.1"));
+    assert!(!admits(&proxy, "192.0.2.1"));
+}
+
+#[test]
 fn targets_and_the_log_get_the_country_and_the_owner() {
     let (dir, origin) = (databases(), Origin::start("a"));
     let keys = "pool = 'app'\nheaders.request.set.x-place = '{country}/{asn}'";

@@ -58,7 +58,7 @@ fn hint_at_ipv6(reader: &Reader<'_, GeoKeys>, files: &[GeoFile]) {
         others.any(|other| if file.has_countries { other.has_countries } else { other.has_owners })
     };
 
-    for file in files.iter().filter(|file| !is_covered(file)) {
+    for file in files.iter().filter(|file| file.content.is_known() && !is_covered(file)) {
         reader.cx.hint(
             &reader.key_position(GEO.files),
             format!("{:?} has only IPv4 addresses, so no rule applies to IPv6 clients", file.name),
@@ -76,7 +76,8 @@ pub struct GeoFile {
     pub path: PathBuf,
     /// Its records.
     pub content: Live<GeoDatabase>,
-    /// It has had countries since it was loaded with the configuration.
+    /// It has had countries since it was loaded with the configuration. A file that could not be
+    /// used at the start may have both.
     has_countries: bool,
     has_owners: bool,
 }
@@ -171,10 +172,11 @@ impl GeoFile {
     /// If it is damaged, or lacks what rules may rely on.
     pub fn parse(&self, bytes: Vec<u8>) -> Result<GeoDatabase, GeoError> {
         let database = GeoDatabase::parse(bytes)?;
-        if self.has_countries && !database.has_countries {
+        let had = |kind: fn(&GeoDatabase) -> bool| self.content.with(kind) == Some(true);
+        if self.has_countries && had(|old| old.has_countries) && !database.has_countries {
             return Err(GeoError::Lacks("countries any more"));
         }
-        if self.has_owners && !database.has_owners {
+        if self.has_owners && had(|old| old.has_owners) && !database.has_owners {
             return Err(GeoError::Lacks("owners of networks any more"));
         }
         Ok(database)
@@ -198,6 +200,18 @@ impl GeoFile {
             Err(cause) => {
                 let known = running.and_then(|geo| geo.files.iter().find(|own| own.name == name));
                 let message = format!("cannot read the database {name:?}: {cause}");
+                if item.cx.source().is_starting() {
+                    let effect = "its rules reject every client until it is fixed";
+                    item.cx.hint(&item.position, message, effect);
+                    let content = Live::new(None);
+                    return Some(Self {
+                        name,
+                        path,
+                        content,
+                        has_countries: true,
+                        has_owners: true,
+                    });
+                }
                 report(item.cx, &item.position, message, known.is_some());
                 known.cloned()
             }
