@@ -98,7 +98,7 @@ pub use evenkeel_outcomes::{
 pub use events::{Event, EventKind, Events, describe_ban};
 pub use flight_recorder::{FlightRecorder, RecordLists, RecorderEntry};
 pub use notifications::Notifications;
-pub use orders::{DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice};
+pub use orders::{DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice, PrimaryHistory};
 pub use outcome_log::changed_parts::changed_parts;
 pub use outcome_log::{LoopWatch, OutcomeLog, OutcomeWatch};
 pub use pools::activity::ActivityWatch;

@@ -50,6 +50,18 @@ pub struct PrimaryChoice {
     pub held_since: Option<i64>,
 }
 
+/// What a pool with a single primary knows about its servers. Each is given by its address, or as
+/// `name NAME` if it is an agent or a container.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PrimaryHistory {
+    /// The last one that it has used.
+    pub last: Option<String>,
+    /// Those that it has used before, and that have not been replicas since.
+    pub replaced: Vec<String>,
+    /// Those that have claimed the role beside the one in use, without having been replicas.
+    pub rivals: Vec<String>,
+}
+
 /// The secret for affinity cookies, passes and logins that have none of their own.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GeneratedSecret {

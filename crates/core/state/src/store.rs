@@ -37,7 +37,7 @@ pub(crate) use inheritance::{MemberState, MemberStates};
 pub use prepared::PreparedConfig;
 pub(crate) use prepared::PreparedWork;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -59,7 +59,7 @@ use crate::access::login::LoginState;
 use crate::certificates::{CertificateRenewal, CertificateStore};
 use crate::clock::unix_time;
 use crate::events::EventKind;
-use crate::orders::{DatedOrder, GeneratedSecret};
+use crate::orders::{DatedOrder, GeneratedSecret, PrimaryHistory};
 use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
 use crate::pools::deployed::{DeployedPools, DeployedTargets};
@@ -130,6 +130,8 @@ pub(crate) enum Command<'c> {
     MarkProven { pool: &'c str },
     /// An earlier process used this target as the pool's primary.
     SelectPrimary { pool: &'c str, target: TargetId },
+    /// An earlier process knew this about the primaries of these pools.
+    RestorePrimaries(BTreeMap<String, PrimaryHistory>),
     /// An earlier process had these orders.
     RestoreOrders(&'c [DatedOrder]),
     /// An earlier process or another node signs with this secret.
@@ -259,6 +261,10 @@ pub(crate) struct RoutingState {
     /// For cookies, if no secret is configured: the key of `secret`, and the one that it has replaced.
     cookie_keys: Vec<TokenKey>,
     pending_orders: orders::PendingOrders,
+    /// Restored for pools that have yet to appear.
+    awaited_histories: HashMap<String, PrimaryHistory>,
+    /// The servers that pools of replicas must not take for the primary.
+    stale_primaries: BTreeSet<TargetAddr>,
     signals: mpsc::Sender<TargetReport>,
     throttle: PublishThrottle,
     /// Whether the next snapshot differs from the last one.
@@ -364,6 +370,8 @@ impl RoutingState {
             secret: secret.clone(),
             cookie_keys: vec![own_key],
             pending_orders: orders::PendingOrders::default(),
+            awaited_histories: HashMap::new(),
+            stale_primaries: BTreeSet::new(),
             signals,
             throttle: PublishThrottle::default(),
             is_changed: false,
@@ -380,7 +388,7 @@ impl RoutingState {
         &self.last
     }
 
-    pub(crate) fn prune_addresses(&mut self, in_use: &std::collections::BTreeSet<Arc<str>>) {
+    pub(crate) fn prune_addresses(&mut self, in_use: &BTreeSet<Arc<str>>) {
         /// A name that returns, as in a rollback, is served at once if its addresses are kept.
         const MAX_UNUSED_NAMES: usize = 1024;
         if self.addresses.len() > in_use.len() + MAX_UNUSED_NAMES {
@@ -464,6 +472,7 @@ impl RoutingState {
                 }
             }
             Command::SelectPrimary { pool, target } => self.select_primary(pool, target),
+            Command::RestorePrimaries(all) => self.restore_primary_histories(all),
             Command::RestoreOrders(orders) => self.restore_orders(orders, now),
             Command::AdoptSecret(secret) => self.adopt_secret(secret, now),
             Command::AddLeaving(targets) => self.add_leaving(targets, now),
@@ -579,6 +588,12 @@ impl RoutingState {
             }
             member.admin_state = admin_state;
             member.ends_affinity &= admin_state != AdminState::Enabled;
+            if admin_state == AdminState::Enabled
+                && let Some(target) =
+                    self.last.pools.get(pool).and_then(|old| old.target(member.id))
+            {
+                state.primary.trust(target);
+            }
             state.built = None;
             self.is_changed = true;
         }

@@ -7,6 +7,7 @@ mod budgets;
 mod lookups;
 mod members;
 mod mirror;
+mod primaries;
 mod totals;
 mod usage;
 
@@ -106,6 +107,7 @@ impl Registry {
     pub fn export_states(&self) -> Vec<String> {
         let snapshot = self.snapshot();
         let mut records = snapshot.export_states();
+        records.extend(primaries::export(&self.orders().primary_histories()));
         records.extend(members::export(&self.read(|store| store.member_states(uptime()))));
         for pool in snapshot.pools.values().filter(|pool| pool.config.limits.adaptive) {
             records.push(format!("adaptive\n{}\n{}", pool.name(), pool.live.adaptive_limit()));
@@ -132,6 +134,8 @@ impl Registry {
     /// Applies records from the old process.
     pub fn inherit<'n>(&self, records: impl IntoIterator<Item = &'n str>) {
         let records: Vec<&str> = records.into_iter().collect();
+        // First, so that no former primary is used while the health states are replayed.
+        self.orders().restore_primary_histories(primaries::parse(&records));
         let snapshot = self.snapshot();
         let mut by_address = HashMap::new();
         let mut endpoints = Vec::new();

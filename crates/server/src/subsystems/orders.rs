@@ -104,7 +104,7 @@ impl OrderStore {
 
         let source = source_path(&own, &config);
         let content = file::read(&source.with_extension(file::EXTENSION))?.unwrap_or_default();
-        let Content { mut orders, primaries, secret, .. } = content;
+        let Content { mut orders, primaries, primary_histories, secret, .. } = content;
         orders.retain(|one| !self.is_shared(&one.order.pool));
         self.has_secret.store(secret.is_some(), Relaxed);
 
@@ -122,6 +122,7 @@ impl OrderStore {
             orders.retain(|one| pauses::time_left(one).is_some());
             *self.restored_pauses.lock() = orders;
 
+            registry.orders().restore_primary_histories(primary_histories);
             for (pool, choice) in primaries {
                 registry
                     .orders()
@@ -218,6 +219,7 @@ impl OrderStore {
             listeners: listener_addresses(&snapshot.base),
             orders,
             primaries: registry.orders().primaries(),
+            primary_histories: registry.orders().primary_histories(),
             secret: self.is_secret_in_use(&snapshot.config).then(|| snapshot.secret.clone()),
         }
     }

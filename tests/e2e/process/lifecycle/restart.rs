@@ -425,3 +425,38 @@ fn the_primary_and_the_cookies_outlast_a_restart_and_a_failover_to_a_new_node() 
     wait_for_two_primaries(&second);
     assert!(stay(&second));
 }
+
+#[test]
+fn a_replaced_primary_stays_unused_after_a_restart_until_it_is_enabled() {
+    let roles = [true, false].map(|is_primary| Arc::new(AtomicBool::new(is_primary)));
+    let servers = roles.each_ref().map(database);
+    let home = TempDir::new();
+    let health =
+        "health = { check = 'redis', role = 'primary', interval = '50ms', timeout = '10s' }";
+    let mut service = Service::start(&Config::tcp().targets(&servers).pool(health), home.path());
+    let wait_for = |service: &Service, expected: [TargetState; 2]| {
+        wait_until("the probes", WAIT_TIMEOUT, || {
+            service.proxy.admin.targets("app").iter().map(|target| target.state).eq(expected)
+        });
+    };
+    let old = servers[0].to_string();
+
+    wait_for(&service, [TargetState::Up, TargetState::Down]);
+    roles[1].store(true, Relaxed);
+    wait_for(&service, [TargetState::Up; 2]);
+    // Sessions move to the promoted server, which then restarts as a replica.
+    for weight in ["0", "1"] {
+        run_cli_on(&service.proxy, &["target", "set", "app", &old, "--weight", weight])
+            .expect_success();
+    }
+    roles[1].store(false, Relaxed);
+    wait_for(&service, [TargetState::Up, TargetState::Down]);
+
+    service.restart(signal::SIGTERM);
+    wait_for(&service, [TargetState::Up, TargetState::Down]);
+    assert_eq!(service.proxy.admin.pool("app").available, 0);
+    assert!(service.proxy.admin.target("app", &old).fault.unwrap().contains("target enable"));
+
+    run_cli_on(&service.proxy, &["target", "enable", "app", &old]).expect_success();
+    assert_eq!(service.proxy.admin.pool("app").available, 1);
+}

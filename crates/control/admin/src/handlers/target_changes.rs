@@ -253,7 +253,16 @@ impl AppState {
                 fleet.edit_pool(pool, SharedEdit::Target(settings)).await?;
             }
             let Some(state) = edit.admin_state else { return Ok(()) };
-            return fleet.edit_pool(pool, SharedEdit::TargetState(address.clone(), state)).await;
+            fleet.edit_pool(pool, SharedEdit::TargetState(address.clone(), state)).await?;
+
+            // The document does not change for a former primary, which only this node holds back.
+            let targets = &self.pool(pool)?.targets;
+            let is_stale = targets.iter().any(|one| one.address == *address && one.may_be_stale);
+            if is_stale && state == AdminState::Enabled {
+                let enable = TargetEdit { admin_state: Some(state), ..TargetEdit::default() };
+                self.registry.targets().edit(pool, address, enable)?;
+            }
+            return Ok(());
         }
 
         let _alone = if is_state { None } else { Some(self.registry.lock_changes().await) };

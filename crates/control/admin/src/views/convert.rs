@@ -81,12 +81,7 @@ pub(crate) fn target(pool: &Pool, target: &Target, history: &TrafficHistory) -> 
         resolved: target.resolved().iter().map(ToString::to_string).collect(),
         stale_since: target.stale.map(|stale| rfc3339(stale.since)),
         stale_reason: target.stale.map(|stale| stale.reason.as_str().to_owned()),
-        fault: error.or_else(|| target.report.describe()).or_else(|| {
-            let (used, others) = pool.several_primaries.split_first()?;
-            others
-                .contains(&target.address)
-                .then(|| format!("it is a second primary; only {used} is used"))
-        }),
+        fault: error.or_else(|| target.report.describe()).or_else(|| unused_primary(pool, target)),
         in_flight: totals.in_flight,
         finite_requests: target.live.finite_requests(),
         requests: totals.started,
@@ -102,6 +97,19 @@ pub(crate) fn target(pool: &Pool, target: &Target, history: &TrafficHistory) -> 
         latency: latency(&totals),
         recent: history.of_target(target.id),
     }
+}
+
+/// Why a target that claims to be the primary is not used.
+pub(crate) fn unused_primary(pool: &Pool, target: &Target) -> Option<String> {
+    if let Some((used, others)) = pool.several_primaries.split_first()
+        && others.contains(&target.address)
+    {
+        return Some(format!("it is a second primary; only {used} is used"));
+    }
+    (target.may_be_stale && target.status() == TargetStatus::Available).then(|| {
+        "it may lack the writes of the last primary; to use it anyway, run `evenkeel target enable`"
+            .to_owned()
+    })
 }
 
 /// The routes of a listener, in the order of the configuration.

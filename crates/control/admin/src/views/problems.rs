@@ -179,6 +179,18 @@ impl Problems {
         complete_commands(finding, Some(target));
     }
 
+    /// Adds the working primaries that a pool without an available target does not use.
+    fn explain_stale_primaries(&mut self, pool: &Pool) {
+        let Some(finding) = self.0.last_mut() else { return };
+        for target in &pool.targets {
+            if let Some(why) = convert::unused_primary(pool, target) {
+                let text = format!("Target {} is not used: {why}", label(target));
+                finding.add_evidence(&text);
+                finding.add_detail(&text);
+            }
+        }
+    }
+
     fn maintenance(&mut self, pool: &PoolName) {
         let message = format!("Pool {pool} is in maintenance");
         self.add(Notice, ProblemKind::PoolUnavailable, Some(pool.as_str()), &message);
@@ -257,6 +269,7 @@ impl Problems {
             {
                 self.explain(target);
             }
+            self.explain_stale_primaries(pool);
             if unhealthy.iter().any(is_erratic) {
                 self.mark_ejection(pool, &unhealthy);
             }

@@ -18,11 +18,14 @@ const OUTAGE_GAP: Duration = Duration::from_secs(60);
 
 /// How long a pool holds a request; `None` if its targets neither are containers nor sleep.
 pub(crate) fn hold_timeout(pool: &Pool) -> Option<Duration> {
-    let source = pool.discover.as_ref().map(|discover| &discover.discovery_source);
-    let has_containers = matches!(source, Some(DiscoverySource::Docker(_)))
-        || pool.origin.as_ref().is_some_and(|origin| &*origin.source == DOCKER_SOURCE);
-    (has_containers || pool.sleep.is_some())
+    (has_containers(pool) || pool.sleep.is_some())
         .then(|| CONTAINER_RESTART_TIMEOUT.max(pool.limits.queue_timeout))
+}
+
+pub(crate) fn has_containers(pool: &Pool) -> bool {
+    let source = pool.discover.as_ref().map(|discover| &discover.discovery_source);
+    matches!(source, Some(DiscoverySource::Docker(_)))
+        || pool.origin.as_ref().is_some_and(|origin| &*origin.source == DOCKER_SOURCE)
 }
 
 /// Workers lock it only for a request that would otherwise fail.

@@ -187,6 +187,8 @@ pub struct Target {
     /// It gets no traffic, because its pool uses another target as the primary, or it is staged and
     /// no canary.
     pub is_held_back: bool,
+    /// It is held back even while the primary is down, because it may lack that server's writes.
+    pub may_be_stale: bool,
     /// Clients with affinity go elsewhere too: its drain is complete, or it is an unneeded backup.
     pub ends_affinity: bool,
     /// Its last probe has connected, and then timed out.
@@ -216,6 +218,13 @@ impl Target {
     /// Whether it belongs to a deployment that has yet to switch.
     pub fn is_staged(&self) -> bool {
         self.listing == TargetOrigin::Staged
+    }
+
+    /// Its name, unless another one of these targets has it too.
+    pub(crate) fn unique_name(&self, all: &[Arc<Self>]) -> Option<&TargetName> {
+        let mut listed = all.iter().filter(|other| other.listing != TargetOrigin::Delisted);
+        let is_shared = listed.any(|other| other.id != self.id && other.name == self.name);
+        if is_shared { None } else { self.name.as_ref() }
     }
 
     /// Whether it is a name without addresses.

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::Registry;
 use crate::clock::{unix_time, uptime};
-use crate::orders::{DatedOrder, GeneratedSecret, Order, PrimaryChoice};
+use crate::orders::{DatedOrder, GeneratedSecret, Order, PrimaryChoice, PrimaryHistory};
 use crate::store::{ChangeOrigin, Command, RoutingState};
 
 /// The times that the routing state lacks, since it has no wall clock.
@@ -98,6 +98,18 @@ impl OrderCommands<'_> {
             times.primaries.insert(pool.to_string(), choice);
         }
         times.primaries.clone()
+    }
+
+    /// What each pool knows about its present and former primaries, by the name of the pool.
+    pub fn primary_histories(self) -> BTreeMap<String, PrimaryHistory> {
+        self.0.read(RoutingState::primary_histories)
+    }
+
+    /// Continues those of an earlier process.
+    pub fn restore_primary_histories(self, all: BTreeMap<String, PrimaryHistory>) {
+        if !all.is_empty() {
+            let _ = self.0.change(Command::RestorePrimaries(all), ChangeOrigin::Operator);
+        }
     }
 
     /// Uses the primary that an earlier process or another node has chosen, unless this node knows that

@@ -122,6 +122,8 @@ impl RoutingState {
     fn new_pool(&mut self, config: &Arc<evenkeel_config::Pool>) -> PoolState {
         let number = self.last_pool;
         self.last_pool += 1;
+        let mut primary = PrimarySelection::default();
+        primary.history = self.awaited_histories.remove(config.name.as_str()).unwrap_or_default();
         PoolState {
             config: Arc::clone(config),
             admin_state: PoolAdminState::default(),
@@ -140,7 +142,7 @@ impl RoutingState {
             transitions: BTreeMap::new(),
             built: None,
             discovered: DiscoveredTargets::default(),
-            primary: PrimarySelection::default(),
+            primary,
             canary_percent: 0,
             is_deployed: false,
             site_host: None,

@@ -17,6 +17,7 @@ use evenkeel_types::{
 use parking_lot::Mutex;
 
 use super::agents::{Vacancy, headroom_of, uses_headroom};
+use super::primary::{has_single_primary, hold_back_stale};
 use super::{CompiledListener, PoolState, RoutingState, TargetState};
 use crate::pools::agent_kinds::AgentSlots;
 use crate::pools::pool::{Canary, FailOpen, Pool, PoolAdminState, TargetSlot};
@@ -34,28 +35,16 @@ impl RoutingState {
     /// Builds the next snapshot. Pools that did not change are shared with the last one.
     pub(super) fn build(&mut self, now: Duration) -> Snapshot {
         let generation = self.last.generation + 1;
-        let (addresses, stale) = (&self.addresses, &self.stale);
-        let location = |address: &TargetAddr| TargetLocation::of(address, addresses, stale);
+        // The pools of replicas depend on what those of primaries have chosen.
+        self.build_pools(generation, |state| has_single_primary(&state.config));
+        self.update_stale_primaries();
+        self.build_pools(generation, |state| !has_single_primary(&state.config));
+
         let mut pools = HashMap::with_capacity(self.pools.len());
         let mut removed_pools = HashMap::new();
-        let admin_states = self.pool_admin_states();
-        for (name, state) in &mut self.pools {
-            let is_deployed = self.deployments.current.contains_key(name);
-            state.needs_refresh |= state.is_deployed != is_deployed;
-            state.is_deployed = is_deployed;
-            let built = match (state.built.take(), std::mem::take(&mut state.needs_refresh)) {
-                (Some(built), false) => built,
-                (before, _) => {
-                    // A refresh keeps the version, so that queued requests keep their position: a new
-                    // version would wake them all.
-                    let version = before.map_or(generation, |built| built.version);
-                    let admin_state = admin_states.effective(name);
-                    Arc::new(build_pool(state, admin_state, location, &self.headroom, version))
-                }
-            };
-            state.built = Some(Arc::clone(&built));
+        for (name, state) in &self.pools {
             let list = if state.is_removed { &mut removed_pools } else { &mut pools };
-            list.insert(name.clone(), built);
+            list.extend(state.built.clone().map(|built| (name.clone(), built)));
         }
         let endpoints = endpoint_pools(&pools);
         let endpoint_guards = self.endpoint_guards();
@@ -136,6 +125,30 @@ impl RoutingState {
             identity_headers: Arc::clone(&one.identity_headers),
         };
         with_login.map(describe).collect()
+    }
+
+    /// Builds those of the selected pools that have changed.
+    fn build_pools(&mut self, generation: u64, is_selected: fn(&PoolState) -> bool) {
+        let (addresses, stale) = (&self.addresses, &self.stale);
+        let location = |address: &TargetAddr| TargetLocation::of(address, addresses, stale);
+        let admin_states = self.pool_admin_states();
+        for (name, state) in self.pools.iter_mut().filter(|(_, state)| is_selected(state)) {
+            let is_deployed = self.deployments.current.contains_key(name);
+            state.needs_refresh |= state.is_deployed != is_deployed;
+            state.is_deployed = is_deployed;
+            if !std::mem::take(&mut state.needs_refresh) && state.built.is_some() {
+                continue;
+            }
+
+            // A refresh keeps the version, so that queued requests keep their position: a new
+            // version would wake them all.
+            let version = state.built.take().map_or(generation, |built| built.version);
+            let mut targets = build_targets(state, location);
+            hold_back_stale(&state.config, &mut targets, &self.stale_primaries);
+            let admin_state = admin_states.effective(name);
+            let built = build_pool(state, admin_state, targets, &self.headroom, version);
+            state.built = Some(Arc::new(built));
+        }
     }
 
     /// Agents come and go far more often than the configuration changes, so the last result is reused.
@@ -305,11 +318,10 @@ fn pool_action(
 fn build_pool(
     state: &mut PoolState,
     admin_state: PoolAdminState,
-    location: impl Fn(&TargetAddr) -> TargetLocation,
+    mut targets: Vec<Arc<Target>>,
     headroom: &HashMap<AgentId, u8>,
     version: u64,
 ) -> Pool {
-    let mut targets = build_targets(state, location);
     let several_primaries = state.primary.select(&state.config, &mut targets);
     state.fail_back(&mut targets);
     // After the selection, so that the pool returns to service with the same primary.
@@ -546,6 +558,7 @@ fn build_target(
         needs_role: role != ReplicationRole::Any,
         needs_primary: role == ReplicationRole::Primary,
         is_held_back: listing == Some(TargetOrigin::Staged) && pool.canary_percent == 0,
+        may_be_stale: false,
         ends_affinity: member.ends_affinity,
         is_slow: member.live.is_slow.load(std::sync::atomic::Ordering::SeqCst),
         times_down: member.live.down_signal.counted(),

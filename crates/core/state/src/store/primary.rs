@@ -1,21 +1,32 @@
 //! Keeps a pool with `role = "primary"` on one target, because writes to two primaries diverge.
 //!
-//! The target in use stays in use until probes or an operator take it out. An old primary that
-//! returns after a failover therefore gets nothing, even if it is listed first.
+//! The target in use stays in use until probes or an operator take it out. The server that it has
+//! replaced is not used again until it has been a replica, or an operator enables it. A *rival*, which
+//! claims the role beside it without a promotion, does not take over merely because it is down.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
-use evenkeel_config::HealthCheck;
+use evenkeel_config::edit::AdminState;
+use evenkeel_config::{DiscoverySource, HealthCheck, ReplicationRole};
 use evenkeel_health::{HealthState, Outcome};
 use evenkeel_types::{IdMap, PoolName, Reason, TargetAddr, TargetId};
 
 use super::events::PendingEvent;
 use super::{PoolState, RoutingState};
 use crate::events::EventKind;
+use crate::orders::PrimaryHistory;
 use crate::pools::pool::Pool;
+use crate::pools::restart::has_containers;
 use crate::pools::target::{Target, TargetStatus};
 use crate::snapshot::view::Snapshot;
 use crate::status::error_detail::ErrorDetail;
+
+/// The most servers in each list of a [`PrimaryHistory`].
+const MAX_REMEMBERED: usize = 64;
+/// Begins the key of a server that is known by its name. No address has a space.
+const NAME_PREFIX: &str = "name ";
 
 /// Which primary a pool uses.
 #[derive(Debug, Default)]
@@ -23,8 +34,13 @@ pub(super) struct PrimarySelection {
     selected: Option<TargetId>,
     /// The last selected target that a probe has confirmed.
     confirmed: Option<TargetId>,
+    /// The addresses that the name of that target has had last.
+    addresses: Vec<SocketAddr>,
     /// Why the last probe failed, for each target whose last probe did.
     failed_probes: IdMap<TargetId, Reason>,
+    /// The targets that have been replicas or were enabled since they were last in use.
+    trusted: BTreeSet<TargetId>,
+    pub(super) history: PrimaryHistory,
 }
 
 impl PrimarySelection {
@@ -39,24 +55,31 @@ impl PrimarySelection {
             *self = Self::default();
             return Vec::new();
         }
-        let failed = |target: &Target| Some((target.id, *self.failed_probes.get(&target.id)?));
-        self.failed_probes = targets.iter().filter_map(|target| failed(target)).collect();
-        // A target that awaits its first probe is a candidate, so that the order of the list
-        // decides at a start, not the order of the responses.
-        let candidates = || targets.iter().filter(|target| self.is_candidate(target));
-        let selected = candidates()
-            .find(|target| Some(target.id) == self.selected)
-            .or_else(|| candidates().min_by_key(|target| target.priority))
-            .map(|target| target.id);
+        self.update_members(config, targets);
+
+        let chosen = self.choose(targets);
+        if let Some(primary) = chosen
+            && self.is_primary(primary)
+        {
+            self.set_last(config, primary, targets);
+            self.record_rivals(config, primary, targets);
+        }
+        let selected = chosen.map(|target| target.id);
         self.selected = selected;
+
+        let excludes_rivals = self.awaits_last(targets);
+        for target in targets.iter_mut().filter_map(Arc::get_mut) {
+            let is_other = selected.is_some_and(|id| id != target.id)
+                && !target.emergency
+                && !matches!(target.health, HealthState::Down { .. });
+            target.may_be_stale = self.is_excluded(target, excludes_rivals);
+            target.is_held_back =
+                is_other || target.may_be_stale || selected.is_none() && target.is_held_back;
+        }
         if selected.is_none() {
             return Vec::new();
         }
-        for target in targets.iter_mut().filter_map(Arc::get_mut) {
-            target.is_held_back = Some(target.id) != selected
-                && !target.emergency
-                && !matches!(target.health, HealthState::Down { .. });
-        }
+        self.close_after_address_change(targets);
         self.close_former_primaries(targets);
 
         let mut primaries: Vec<_> = targets.iter().filter(|one| self.is_primary(one)).collect();
@@ -69,20 +92,128 @@ impl PrimarySelection {
         }
     }
 
-    /// Once another primary has taken over, a write in an older session would be lost.
-    fn close_former_primaries(&mut self, targets: &mut [Arc<Target>]) {
-        let selected = self.selected;
-        let is_confirmed =
-            targets.iter().any(|target| Some(target.id) == selected && self.is_primary(target));
-        if !is_confirmed || std::mem::replace(&mut self.confirmed, selected) == selected {
+    /// Lets a target take over, whatever it has been before.
+    pub(super) fn trust(&mut self, target: &Target) {
+        self.trusted.insert(target.id);
+        self.history.replaced.retain(|key| !is_key_of(key, target));
+        self.history.rivals.retain(|key| !is_key_of(key, target));
+    }
+
+    /// Trusts the replicas, and forgets the targets that have left.
+    fn update_members(&mut self, config: &evenkeel_config::Pool, targets: &[Arc<Target>]) {
+        let failed = |target: &Target| Some((target.id, *self.failed_probes.get(&target.id)?));
+        self.failed_probes = targets.iter().filter_map(|target| failed(target)).collect();
+        self.trusted.retain(|id| targets.iter().any(|target| target.id == *id));
+        for target in targets {
+            if self.is_replica(target) {
+                self.trust(target);
+            }
+        }
+
+        // A source may list only the current primary, so a server that returns to the list has been
+        // a replica meanwhile. An empty list is that of a source which has yet to respond.
+        let listed = || targets.iter().filter(|target| is_member(target));
+        if !has_transient_targets(config) && listed().next().is_some() {
+            let is_listed = |key: &String| listed().any(|target| is_key_of(key, target));
+            self.history.last.take_if(|key| !is_listed(key));
+            self.history.replaced.retain(is_listed);
+            self.history.rivals.retain(is_listed);
+        }
+    }
+
+    /// A target that awaits its first probe is a candidate, so that the order of the list decides at
+    /// a start, not the order of the responses.
+    fn choose<'t>(&self, targets: &'t [Arc<Target>]) -> Option<&'t Arc<Target>> {
+        let excludes_rivals = self.awaits_last(targets);
+        let candidates = targets
+            .iter()
+            .filter(|one| self.is_candidate(one) && !self.is_excluded(one, excludes_rivals));
+        candidates
+            .min_by_key(|one| (!self.is_last(one), Some(one.id) != self.selected, one.priority))
+    }
+
+    /// Records the primary in use, and that it replaces the previous one.
+    fn set_last(&mut self, config: &evenkeel_config::Pool, primary: &Target, all: &[Arc<Target>]) {
+        let previous = self.history.last.replace(key_of(config, primary, all));
+        if let Some(previous) = previous {
+            let mut trusted = all.iter().filter(|target| self.trusted.contains(&target.id));
+            if !trusted.any(|target| is_key_of(&previous, target)) {
+                remember(&mut self.history.replaced, previous);
+            }
+        }
+
+        self.trust(primary);
+        self.trusted.remove(&primary.id);
+    }
+
+    fn record_rivals(
+        &mut self,
+        config: &evenkeel_config::Pool,
+        primary: &Target,
+        all: &[Arc<Target>],
+    ) {
+        for other in all.iter().filter(|other| other.id != primary.id) {
+            if self.is_primary(other) && !self.trusted.contains(&other.id) {
+                remember(&mut self.history.rivals, key_of(config, other, all));
+            }
+        }
+    }
+
+    /// Whether the last primary is in use or has only failed, and was not taken out deliberately.
+    fn awaits_last(&self, targets: &[Arc<Target>]) -> bool {
+        let is_taken_out = |target: &Target| {
+            matches!(target.status(), TargetStatus::Disabled | TargetStatus::Draining)
+                || self.is_replica(target)
+        };
+        self.history.last.is_some()
+            && !targets.iter().any(|target| self.is_last(target) && is_taken_out(target))
+    }
+
+    fn is_excluded(&self, target: &Target, excludes_rivals: bool) -> bool {
+        let is_in = |keys: &[String]| keys.iter().any(|key| is_key_of(key, target));
+        is_in(&self.history.replaced) || excludes_rivals && is_in(&self.history.rivals)
+    }
+
+    fn is_last(&self, target: &Target) -> bool {
+        self.history.last.as_ref().is_some_and(|key| is_key_of(key, target))
+    }
+
+    fn is_replica(&self, target: &Target) -> bool {
+        self.failed_probes.get(&target.id) == Some(&Reason::ProbeWrongRole)
+    }
+
+    /// A host name that follows a failover leads to another server, although the target stays.
+    fn close_after_address_change(&mut self, targets: &mut [Arc<Target>]) {
+        let mut all = targets.iter_mut().filter_map(Arc::get_mut);
+        let Some(target) = all.find(|target| Some(target.id) == self.confirmed) else { return };
+        let now = target.resolved();
+        if now.is_empty() {
             return;
         }
 
-        let targets = targets.iter_mut().filter_map(Arc::get_mut);
-        for former in targets.filter(|target| Some(target.id) != selected && !target.emergency) {
-            former.live.down_signal.count(Reason::TargetDown);
-            former.times_down = former.live.down_signal.counted();
+        // A lookup may fail for only one family of addresses.
+        let is_replaced = |old: &SocketAddr| {
+            !now.contains(old) && now.iter().any(|new| new.is_ipv4() == old.is_ipv4())
+        };
+        let has_moved = self.addresses.iter().any(is_replaced);
+        self.addresses = now.to_vec();
+        if has_moved {
+            close_sessions(target);
         }
+    }
+
+    /// Once another primary has taken over, a write in an older session would be lost.
+    fn close_former_primaries(&mut self, targets: &mut [Arc<Target>]) {
+        let selected = self.selected;
+        let primary = targets.iter().find(|one| Some(one.id) == selected && self.is_primary(one));
+        let Some(primary) = primary else { return };
+        if std::mem::replace(&mut self.confirmed, selected) == selected {
+            return;
+        }
+        self.addresses = primary.resolved().to_vec();
+
+        let targets = targets.iter_mut().filter_map(Arc::get_mut);
+        targets.filter(|one| Some(one.id) != selected && !one.emergency).for_each(close_sessions);
     }
 
     /// An ejection or a lost probe is no reason to change the primary, but another role is.
@@ -92,7 +223,7 @@ impl PrimarySelection {
             && !target.is_staged()
             && !target.emergency
             && !target.has_no_address()
-            && self.failed_probes.get(&target.id) != Some(&Reason::ProbeWrongRole)
+            && !self.is_replica(target)
     }
 
     /// Whether it is probed and has passed its last probe. In a normal failover, the old primary
@@ -150,11 +281,70 @@ impl RoutingState {
     }
 
     pub(super) fn select_primary(&mut self, pool: &str, target: TargetId) {
-        if let Some(state) = self.pools.get_mut(pool) {
-            state.primary.selected = Some(target);
-            state.built = None;
-            self.is_changed = true;
+        let Some(state) = self.pools.get_mut(pool) else { return };
+        if let Some(built) = self.last.pools.get(pool)
+            && let Some(primary) = built.target(target)
+        {
+            state.primary.set_last(&state.config, primary, &built.targets);
         }
+        state.primary.selected = Some(target);
+        state.built = None;
+        self.is_changed = true;
+    }
+
+    /// What each pool knows about the servers that have been its primaries.
+    pub(crate) fn primary_histories(&self) -> BTreeMap<String, PrimaryHistory> {
+        let all = self.pools.iter().map(|(name, state)| (name, &state.primary.history));
+        let known = all.filter(|(_, history)| **history != PrimaryHistory::default());
+        known.map(|(name, history)| (name.to_string(), history.clone())).collect()
+    }
+
+    pub(super) fn restore_primary_histories(&mut self, all: BTreeMap<String, PrimaryHistory>) {
+        for (pool, history) in all {
+            if let Some(state) = self.pools.get_mut(pool.as_str()) {
+                state.primary.history = history;
+                state.built = None;
+                self.is_changed = true;
+            } else {
+                self.awaited_histories.insert(pool, history);
+            }
+        }
+    }
+
+    /// Finds the servers that pools of primaries do not use because of their data, once those pools are
+    /// built. If that changes, the pools of replicas must be built again.
+    pub(super) fn update_stale_primaries(&mut self) {
+        let mut stale = BTreeSet::new();
+        for state in self.pools.values().filter(|state| has_single_primary(&state.config)) {
+            for target in state.built.iter().flat_map(|pool| &pool.targets) {
+                let is_disabled = target.admin_state == AdminState::Disabled;
+                if target.may_be_stale || is_disabled && !state.primary.is_last(target) {
+                    stale.insert(target.address.clone());
+                }
+            }
+        }
+
+        if stale != self.stale_primaries {
+            self.stale_primaries = stale;
+            for state in self.pools.values_mut().filter(|state| needs_replicas(&state.config)) {
+                state.built = None;
+            }
+        }
+    }
+}
+
+/// Keeps `fail_open` in a pool of replicas from using a server that may be a stale primary.
+pub(super) fn hold_back_stale(
+    config: &evenkeel_config::Pool,
+    targets: &mut [Arc<Target>],
+    stale: &BTreeSet<TargetAddr>,
+) {
+    if !needs_replicas(config) {
+        return;
+    }
+    for target in targets.iter_mut().filter_map(Arc::get_mut) {
+        let is_down = matches!(target.health, HealthState::Down { .. });
+        target.is_held_back |= is_down && stale.contains(&target.address);
     }
 }
 
@@ -204,104 +394,49 @@ fn event(before: &Pool, pool: &Pool) -> Option<PendingEvent> {
     Some((kind, reason))
 }
 
-fn has_single_primary(config: &evenkeel_config::Pool) -> bool {
+pub(super) fn has_single_primary(config: &evenkeel_config::Pool) -> bool {
     config.health.as_ref().is_some_and(HealthCheck::has_single_primary)
 }
 
-#[cfg(test)]
-mod tests {
-    use evenkeel_config::edit::{AdminState, TargetEdit};
-    use evenkeel_config::{EmptySource, load};
+fn needs_replicas(config: &evenkeel_config::Pool) -> bool {
+    config.health.as_ref().is_some_and(|health| health.role() == ReplicationRole::Replica)
+}
 
-    use super::*;
-    use crate::Registry;
+/// Agents and containers leave their pool when they fail, and may return at another address.
+fn has_transient_targets(config: &evenkeel_config::Pool) -> bool {
+    let source = config.discover.as_ref().map(|discover| &discover.discovery_source);
+    matches!(source, Some(DiscoverySource::Agents(_))) || has_containers(config)
+}
 
-    const OK: Outcome = Outcome::ProbeOk;
-    const LOST: Outcome = Outcome::ProbeFailed(Reason::ProbeTimeout);
-    const REPLICA: Outcome = Outcome::ProbeFailed(Reason::ProbeWrongRole);
+fn is_member(target: &Target) -> bool {
+    !target.emergency && !target.is_staged() && target.status() != TargetStatus::Leaving
+}
 
-    fn registry(more: &str) -> Registry {
-        let text = format!(
-            "[listener.db]\nbind = ':1'\nprotocol = 'tcp'\npool = 'db'\n[pool.db]\n\
-             targets = ['10.0.0.1:1', '10.0.0.1:2']\n\
-             health = {{ check = 'redis', role = 'primary', rise = 1, fall = 2, {more} }}"
-        );
-        Registry::new(1, load(&text, "test", &EmptySource).unwrap(), 1)
-    }
-
-    /// Reports probes by the index of their target, and returns the indices of the targets in use.
-    fn probe(registry: &Registry, outcomes: &[(usize, Outcome)]) -> Vec<u32> {
-        for (index, outcome) in outcomes {
-            let id = registry.snapshot().pools["db"].targets[*index].id;
-            registry.health().handle("db", &[(id, *outcome)]);
-            registry.flush();
-        }
-        registry.snapshot().pools["db"].available_slots().map(|slot| slot.0).collect()
-    }
-
-    fn warnings(registry: &Registry) -> Vec<Reason> {
-        let reasons = registry.events().recent().into_iter().map(|event| event.reason);
-        reasons.filter(|reason| reason.as_str().contains("primaries")).collect()
-    }
-
-    #[test]
-    fn at_a_start_clients_wait_for_the_first_listed_primary() {
-        let registry = registry("");
-        assert!(probe(&registry, &[(1, OK)]).is_empty());
-        assert!(registry.snapshot().pools["db"].awaits_agents());
-        assert_eq!(probe(&registry, &[(0, OK)]), [0]);
-        assert_eq!(warnings(&registry), [Reason::SeveralPrimaries]);
-    }
-
-    #[test]
-    fn sessions_end_when_another_primary_takes_over_or_the_role_is_lost() {
-        let registry = registry("");
-        let closings = |index: usize| registry.snapshot().pools["db"].targets[index].times_down;
-        probe(&registry, &[(0, OK), (1, REPLICA)]);
-
-        probe(&registry, &[(0, LOST), (0, LOST)]);
-        assert_eq!(closings(0), 0);
-        probe(&registry, &[(1, OK)]);
-        assert_eq!(closings(0), 1);
-
-        let before = closings(1);
-        probe(&registry, &[(1, REPLICA), (1, REPLICA)]);
-        assert_eq!(closings(1), before + 1);
-    }
-
-    #[test]
-    fn the_primary_in_use_stays_until_it_is_down_demoted_or_drained() {
-        let registry = registry("");
-        assert_eq!(probe(&registry, &[(0, REPLICA), (1, OK), (0, OK)]), [1]);
-        assert_eq!(probe(&registry, &[(1, LOST)]), [1]);
-        assert_eq!(probe(&registry, &[(1, LOST), (1, OK)]), [0]);
-        assert_eq!(probe(&registry, &[(0, REPLICA)]), [1]);
-        assert_eq!(probe(&registry, &[(0, OK)]), [1]);
-        let drain = TargetEdit { admin_state: Some(AdminState::Draining), ..TargetEdit::default() };
-        registry.targets().edit("db", &"10.0.0.1:2".parse().unwrap(), drain).unwrap();
-        assert_eq!(probe(&registry, &[]), [0]);
-    }
-
-    #[test]
-    fn a_normal_failover_causes_no_warning() {
-        let registry = registry("");
-        assert_eq!(probe(&registry, &[(0, OK), (1, REPLICA), (0, LOST), (1, OK), (0, LOST)]), [1]);
-        assert_eq!(warnings(&registry), []);
-    }
-
-    #[test]
-    fn an_upgrade_keeps_the_primary_in_use() {
-        let old = registry("");
-        assert_eq!(probe(&old, &[(0, REPLICA), (1, OK), (0, OK)]), [1]);
-        let new = registry("");
-        new.inherit(old.export_states().iter().map(String::as_str));
-        assert_eq!(probe(&new, &[(0, OK), (1, OK)]), [1]);
-    }
-
-    #[test]
-    fn multi_primary_uses_all() {
-        let registry = registry("multi_primary = true");
-        assert_eq!(probe(&registry, &[(0, OK), (1, OK)]), [0, 1]);
-        assert_eq!(warnings(&registry), []);
+fn key_of(config: &evenkeel_config::Pool, target: &Target, all: &[Arc<Target>]) -> String {
+    match target.unique_name(all) {
+        Some(name) if has_transient_targets(config) => format!("{NAME_PREFIX}{name}"),
+        _ => target.address.to_string(),
     }
 }
+
+fn is_key_of(key: &str, target: &Target) -> bool {
+    match key.strip_prefix(NAME_PREFIX) {
+        Some(name) => target.name.as_ref().is_some_and(|own| own.as_str() == name),
+        None => target.address.to_string() == key,
+    }
+}
+
+fn remember(keys: &mut Vec<String>, key: String) {
+    if !keys.contains(&key) {
+        keys.insert(0, key);
+        keys.truncate(MAX_REMEMBERED);
+    }
+}
+
+fn close_sessions(target: &mut Target) {
+    target.live.down_signal.count(Reason::TargetDown);
+    target.times_down = target.live.down_signal.counted();
+}
+
+#[cfg(test)]
+mod tests;

@@ -4,6 +4,7 @@
 //! {"version": 1, "listeners": ["0.0.0.0:80"],
 //!  "orders": [{"pool": "db", "target": "10.0.0.1:5432", "kind": "disabled", "since": 1800000000}],
 //!  "primaries": {"db": {"address": "10.0.0.2:5432", "chosen_at": 1800000000, "held_since": null}},
+//!  "primary_histories": {"db": {"last": "10.0.0.2:5432", "replaced": ["10.0.0.1:5432"], "rivals": []}},
 //!  "secret": {"key": "…", "created": 1700000000}}
 //! ```
 
@@ -13,7 +14,9 @@ use std::path::Path;
 
 use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_disk::{FileAccess, write_state};
-use evenkeel_state::{DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice};
+use evenkeel_state::{
+    DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice, PrimaryHistory,
+};
 use serde::{Deserialize, Serialize};
 
 use crate::startup::error::StartError;
@@ -28,6 +31,7 @@ pub(super) struct Content {
     pub(super) listeners: Vec<String>,
     pub(super) orders: Vec<DatedOrder>,
     pub(super) primaries: BTreeMap<String, PrimaryChoice>,
+    pub(super) primary_histories: BTreeMap<String, PrimaryHistory>,
     pub(super) secret: Option<GeneratedSecret>,
 }
 
@@ -37,6 +41,8 @@ struct Json {
     listeners: Vec<String>,
     orders: Vec<JsonOrder>,
     primaries: BTreeMap<String, JsonPrimary>,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    primary_histories: BTreeMap<String, JsonHistory>,
     secret: Option<JsonSecret>,
 }
 
@@ -74,6 +80,13 @@ struct JsonPrimary {
 }
 
 #[derive(Serialize, Deserialize)]
+struct JsonHistory {
+    last: Option<String>,
+    replaced: Vec<String>,
+    rivals: Vec<String>,
+}
+
+#[derive(Serialize, Deserialize)]
 struct JsonSecret {
     key: String,
     created: i64,
@@ -82,7 +95,10 @@ struct JsonSecret {
 impl Content {
     /// Whether a start without the file would be the same.
     pub(super) fn is_empty(&self) -> bool {
-        self.orders.is_empty() && self.primaries.is_empty() && self.secret.is_none()
+        self.orders.is_empty()
+            && self.primaries.is_empty()
+            && self.primary_histories.is_empty()
+            && self.secret.is_none()
     }
 }
 
@@ -102,7 +118,7 @@ pub(super) fn write(path: &Path, content: &Content) -> io::Result<()> {
 }
 
 fn print(content: &Content) -> io::Result<String> {
-    let Content { listeners, orders, primaries, secret } = content.clone();
+    let Content { listeners, orders, primaries, primary_histories, secret } = content.clone();
     let order = |DatedOrder { order, since, is_discovered }| {
         let Order { pool, target, kind } = order;
         JsonOrder { pool, target, kind, since, discovered: is_discovered }
@@ -110,11 +126,15 @@ fn print(content: &Content) -> io::Result<String> {
     let primary = |(pool, PrimaryChoice { address, chosen_at, held_since })| {
         (pool, JsonPrimary { address, chosen_at, held_since })
     };
+    let history = |(pool, PrimaryHistory { last, replaced, rivals })| {
+        (pool, JsonHistory { last, replaced, rivals })
+    };
     let json = Json {
         version: VERSION,
         listeners,
         orders: orders.into_iter().map(order).collect(),
         primaries: primaries.into_iter().map(primary).collect(),
+        primary_histories: primary_histories.into_iter().map(history).collect(),
         secret: secret.map(|own| JsonSecret { key: own.key.reveal(), created: own.created }),
     };
     Ok(serde_json::to_string_pretty(&json)? + "\n")
@@ -126,7 +146,8 @@ fn parse(text: &str) -> io::Result<Content> {
         return Err(io::Error::other(format!("its version is {version}, not {VERSION}")));
     }
 
-    let Json { listeners, orders, primaries, secret, .. } = serde_json::from_str(text)?;
+    let Json { listeners, orders, primaries, primary_histories, secret, .. } =
+        serde_json::from_str(text)?;
     let order = |JsonOrder { pool, target, kind, since, discovered }| DatedOrder {
         order: Order { pool, target, kind },
         since,
@@ -135,6 +156,9 @@ fn parse(text: &str) -> io::Result<Content> {
     let primary = |(pool, JsonPrimary { address, chosen_at, held_since })| {
         (pool, PrimaryChoice { address, chosen_at, held_since })
     };
+    let history = |(pool, JsonHistory { last, replaced, rivals })| {
+        (pool, PrimaryHistory { last, replaced, rivals })
+    };
     let secret = secret.map(|JsonSecret { key, created }| {
         key.parse().map(|key| GeneratedSecret { key, created }).map_err(io::Error::other)
     });
@@ -142,6 +166,7 @@ fn parse(text: &str) -> io::Result<Content> {
         listeners,
         orders: orders.into_iter().map(order).collect(),
         primaries: primaries.into_iter().map(primary).collect(),
+        primary_histories: primary_histories.into_iter().map(history).collect(),
         secret: secret.transpose()?,
     })
 }
@@ -154,6 +179,7 @@ mod tests {
         {"pool": "db", "target": "10.0.0.1:5432", "kind": "disabled", "since": 5, "discovered": true},
         {"pool": "app", "target": null, "kind": {"paused": 30}, "since": 6, "discovered": false}],
         "primaries": {"db": {"address": "10.0.0.2:5432", "chosen_at": 4, "held_since": null}},
+        "primary_histories": {"db": {"last": "name new", "replaced": ["name old"], "rivals": ["a:1"]}},
         "secret": {"key": "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA", "created": 1}}"#;
 
     #[test]
