@@ -98,7 +98,9 @@ pub use evenkeel_outcomes::{
 pub use events::{Event, EventKind, Events, describe_ban};
 pub use flight_recorder::{FlightRecorder, RecordLists, RecorderEntry};
 pub use notifications::Notifications;
-pub use orders::{DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice, PrimaryHistory};
+pub use orders::{
+    DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice, PrimaryHistory, SubjectIdentity,
+};
 pub use outcome_log::changed_parts::changed_parts;
 pub use outcome_log::{LoopWatch, OutcomeLog, OutcomeWatch};
 pub use pools::activity::ActivityWatch;
@@ -112,7 +114,7 @@ pub use pools::deployed::{
     substitute as substitute_deployed,
 };
 pub use pools::expectation::{Expectation, WaitCause};
-pub use pools::identity::PoolIdentity;
+pub use pools::identity::{PoolIdentity, follow_pools};
 pub use pools::idle_connections::{IdlePermit, PassedConnection, WaitingProbe};
 pub use pools::pool::{Observation, Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
 pub use pools::restart::{CONTAINER_RESTART_TIMEOUT, DOCKER_SOURCE};

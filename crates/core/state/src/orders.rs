@@ -37,6 +37,17 @@ pub struct DatedOrder {
     pub since: i64,
     /// Its subject comes from a source, such as Docker or an agent, and so may appear after a start.
     pub is_discovered: bool,
+    /// How its subject is found under another name or address.
+    pub identity: SubjectIdentity,
+}
+
+/// What stays the same when the subject of an order changes its name or address.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SubjectIdentity {
+    /// The name of a discovered target, such as a container or an agent, if no other target has it.
+    pub target_name: Option<String>,
+    /// A hash of the route of a site within which the pool is written.
+    pub route: Option<u64>,
 }
 
 /// The target that a pool with a single primary uses. Times are in seconds since 1970.

@@ -34,6 +34,7 @@ mod sleep;
 
 pub(crate) use events::error_event;
 pub(crate) use inheritance::{MemberState, MemberStates};
+pub(crate) use orders::ListedOrder;
 pub use prepared::PreparedConfig;
 pub(crate) use prepared::PreparedWork;
 
@@ -516,7 +517,7 @@ impl RoutingState {
     }
 
     fn publish(&mut self, effects: &mut CommandEffects, now: Duration) {
-        self.apply_pending_orders(now);
+        self.update_pending_orders(now);
         let next = Arc::new(self.build(now));
         let before = std::mem::replace(&mut self.last, Arc::clone(&next));
         effects.events = events::changes(&before, &next, |pool, target| {
@@ -575,6 +576,9 @@ impl RoutingState {
             return is_editable;
         } else if !self.pools.get(pool).is_some_and(|state| state.members.contains_key(address)) {
             return Err(RegistryError::NoTarget(address.clone()));
+        }
+        if edit.admin_state == Some(AdminState::Enabled) {
+            self.pending_orders.cancel(pool, address);
         }
         if let (Some(admin_state), Some(state)) = (edit.admin_state, self.pools.get_mut(pool))
             && let Some(member) = state.members.get_mut(address)

@@ -8,6 +8,7 @@ mod lookups;
 mod members;
 mod mirror;
 mod primaries;
+mod routes;
 mod totals;
 mod usage;
 
@@ -108,6 +109,7 @@ impl Registry {
         let snapshot = self.snapshot();
         let mut records = snapshot.export_states();
         records.extend(primaries::export(&self.orders().primary_histories()));
+        records.extend(routes::export(&self.orders().list()));
         records.extend(members::export(&self.read(|store| store.member_states(uptime()))));
         for pool in snapshot.pools.values().filter(|pool| pool.config.limits.adaptive) {
             records.push(format!("adaptive\n{}\n{}", pool.name(), pool.live.adaptive_limit()));
@@ -137,6 +139,7 @@ impl Registry {
         // First, so that no former primary is used while the health states are replayed.
         self.orders().restore_primary_histories(primaries::parse(&records));
         let snapshot = self.snapshot();
+        let new_names = routes::new_names(&records, &snapshot.base);
         let mut by_address = HashMap::new();
         let mut endpoints = Vec::new();
         let mut drained_pools = Vec::new();
@@ -145,7 +148,13 @@ impl Registry {
             self.metric_history().inherit(record);
             self.notifications().inherit(record);
             self.outcomes().sites().inherit(record, uptime().as_secs());
-            match record.split('\n').collect::<Vec<_>>().as_slice() {
+            let mut fields: Vec<&str> = record.split('\n').collect();
+            if let ["target" | "pool", pool, ..] = &mut fields[..]
+                && let Some(new) = new_names.get(*pool)
+            {
+                *pool = new;
+            }
+            match fields.as_slice() {
                 ["target", pool, address, what @ ..] => {
                     let Some(pool) = snapshot.pools.get(*pool) else { continue };
                     let targets: &mut HashMap<_, _> =

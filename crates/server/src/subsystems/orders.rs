@@ -105,6 +105,7 @@ impl OrderStore {
         let source = source_path(&own, &config);
         let content = file::read(&source.with_extension(file::EXTENSION))?.unwrap_or_default();
         let Content { mut orders, primaries, primary_histories, secret, .. } = content;
+        registry.orders().follow_routes(&mut orders);
         orders.retain(|one| !self.is_shared(&one.order.pool));
         self.has_secret.store(secret.is_some(), Relaxed);
 

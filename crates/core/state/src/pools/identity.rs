@@ -50,6 +50,66 @@ impl fmt::Display for PoolIdentity {
     }
 }
 
+/// For each selected pool that is written within a site, a hash of its route.
+pub(crate) fn route_keys(
+    config: &Config,
+    is_selected: impl Fn(&PoolName) -> bool,
+) -> HashMap<&PoolName, u64> {
+    let mut keys = HashMap::new();
+    for listener in &config.listeners {
+        for route in listener.routes() {
+            if let Some(pool) = own_pool(route).filter(|pool| is_selected(pool)) {
+                keys.insert(pool, hash_route(listener.name.as_str(), route));
+            }
+        }
+    }
+    keys
+}
+
+/// The pool that belongs to the route with this key now. Routes that differ only in their later hosts
+/// have the same key, and are told apart by the `name` that the pool had.
+pub(crate) fn pool_of_route<'c>(
+    keys: &HashMap<&'c PoolName, u64>,
+    name: &str,
+    key: u64,
+) -> Option<&'c PoolName> {
+    let fitting = keys.iter().filter(|(_, own)| **own == key).map(|(pool, _)| *pool);
+    fitting.min_by_key(|pool| (pool.as_str() != name, *pool))
+}
+
+/// The name in `new` of each of these pools of `old`, or `None` for one that is gone. Unlike a
+/// deployment, a pool stays the same when its addresses change.
+pub fn follow_pools<'p>(
+    old: &Config,
+    new: &Config,
+    pools: impl Iterator<Item = &'p PoolName>,
+) -> HashMap<PoolName, Option<PoolName>> {
+    let pools: Vec<_> = pools.filter_map(|name| old.pool(name.as_str())).collect();
+    if pools.is_empty() {
+        return HashMap::new();
+    }
+    let [old_keys, new_keys] = [old, new].map(|config| route_keys(config, |_| true));
+    let [old_index, new_index] = [old, new].map(PoolIndex::new);
+
+    let mut names = HashMap::new();
+    for pool in pools {
+        let name = &pool.name;
+        let by_route =
+            old_keys.get(name).and_then(|key| pool_of_route(&new_keys, name.as_str(), *key));
+        let is_taken =
+            new_keys.get(name).is_some_and(|key| old_keys.values().any(|one| one == key));
+        let by_name = (new.pool(name.as_str()).is_some() && !is_taken).then_some(name);
+
+        // Any other pool that was there before is not this one, even with the same addresses.
+        let identity = old_index.identity(name, &pool.targets);
+        let by_addresses = new_index
+            .find(name, &pool.targets, &identity)
+            .filter(|found| old.pool(found.as_str()).is_none());
+        names.insert(name.clone(), by_route.or(by_name).or(by_addresses).cloned());
+    }
+    names
+}
+
 /// The pools of a configuration that list their targets.
 pub(crate) struct PoolIndex<'c> {
     by_addresses: HashMap<BTreeSet<TargetAddr>, Vec<Entry<'c>>>,

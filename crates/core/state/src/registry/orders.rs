@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use super::Registry;
 use crate::clock::{unix_time, uptime};
 use crate::orders::{DatedOrder, GeneratedSecret, Order, PrimaryChoice, PrimaryHistory};
-use crate::store::{ChangeOrigin, Command, RoutingState};
+use crate::pools::identity::{pool_of_route, route_keys};
+use crate::store::{ChangeOrigin, Command, ListedOrder, RoutingState};
 
 /// The times that the routing state lacks, since it has no wall clock.
 #[derive(Debug, Default)]
@@ -31,16 +32,33 @@ impl OrderCommands<'_> {
     pub fn list(self) -> Vec<DatedOrder> {
         let mut times = self.0.order_times.lock();
         let mut orders = self.0.read(|store| store.orders(uptime()));
-        orders.sort();
+        orders.sort_by(|one, other| one.order.cmp(&other.order));
 
         let now = unix_time();
-        let date = |(order, is_discovered)| {
+        let date = |ListedOrder { order, is_discovered, identity }| {
             let since = times.since.get(&order).copied().unwrap_or(now);
-            DatedOrder { order, since, is_discovered }
+            DatedOrder { order, since, is_discovered, identity }
         };
         let dated: Vec<DatedOrder> = orders.into_iter().map(date).collect();
         times.since = dated.iter().map(|one| (one.order.clone(), one.since)).collect();
         dated
+    }
+
+    /// Gives the orders of an earlier process the names that the pools of their routes have now.
+    pub fn follow_routes(self, orders: &mut [DatedOrder]) {
+        if orders.iter().all(|one| one.identity.route.is_none()) {
+            return;
+        }
+
+        let snapshot = self.0.snapshot();
+        let keys = route_keys(&snapshot.base, |_| true);
+        for DatedOrder { order, identity, .. } in orders {
+            if let Some(pool) =
+                identity.route.and_then(|key| pool_of_route(&keys, &order.pool, key))
+            {
+                order.pool = pool.to_string();
+            }
+        }
     }
 
     /// Applies the orders of an earlier process.

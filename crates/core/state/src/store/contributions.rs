@@ -29,9 +29,11 @@ impl RoutingState {
     pub(super) fn apply(&mut self, mut base: Config, now: Duration) {
         let loaded = std::mem::take(&mut base.tls_files);
         self.deployments.follow(&base);
+        let renamed = self.take_renamed_orders(&base, now);
         self.base = Arc::new(base);
         let config = self.merge(loaded);
         self.apply_merged(config, now);
+        self.give_orders(renamed, now);
     }
 
     /// Replaces the objects of a source, or removes the source.

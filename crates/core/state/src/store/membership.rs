@@ -204,9 +204,11 @@ impl PoolState {
             if let Some(member) = self.members.get_mut(&target.address)
                 && member.live.in_flight() > 0
             {
-                // If it is added again, it is enabled like any new target.
-                member.admin_state = AdminState::Enabled;
-                member.ends_affinity = false;
+                // If an operator adds it again, it is enabled like any new target.
+                if self.config.origin.is_none() {
+                    member.admin_state = AdminState::Enabled;
+                    member.ends_affinity = false;
+                }
                 leaving.push(target);
                 *next_check = (now + FIRST_DRAIN_CHECK_DELAY, FIRST_DRAIN_CHECK_DELAY);
             }
