@@ -13,7 +13,9 @@ const UNRESTRICTED: u32 = u32::MAX;
 pub(crate) struct SharedLimit {
     /// The leases of old processes.
     held: AtomicU32,
-    /// Those, and the ones that they wait for.
+    /// Those of them that [end by themselves](crate::Lease::set_finite).
+    finite: AtomicU32,
+    /// All their leases, and the ones that they wait for.
     reserved: AtomicU32,
     /// In an old process: how many more permits it may take.
     grants: AtomicU32,
@@ -21,7 +23,7 @@ pub(crate) struct SharedLimit {
 
 impl Default for SharedLimit {
     fn default() -> Self {
-        Self { held: 0.into(), reserved: 0.into(), grants: UNRESTRICTED.into() }
+        Self { held: 0.into(), finite: 0.into(), reserved: 0.into(), grants: UNRESTRICTED.into() }
     }
 }
 
@@ -60,6 +62,16 @@ impl SharedLimit {
     #[inline]
     pub(crate) fn held_elsewhere(&self) -> u32 {
         self.held.load(Relaxed)
+    }
+
+    pub(crate) fn finite_elsewhere(&self) -> u32 {
+        self.finite.load(Relaxed)
+    }
+
+    pub(crate) fn set_finite_elsewhere(&self, finite: u32) {
+        if finite != self.finite_elsewhere() {
+            self.finite.store(finite, Relaxed);
+        }
     }
 
     pub(crate) fn wanted_elsewhere(&self) -> u32 {

@@ -603,8 +603,12 @@ impl TargetLive {
         self.dsr.added_to(totals)
     }
 
-    /// The requests in flight that [end by themselves](crate::Lease::set_finite).
+    /// The requests in flight that [end by themselves](crate::Lease::set_finite), also in old processes.
     pub fn finite_requests(&self) -> u64 {
+        self.own_finite_requests() + u64::from(self.shared.finite_elsewhere())
+    }
+
+    pub(crate) fn own_finite_requests(&self) -> u64 {
         self.own_counters.iter().map(|counters| counters.finite.read()).sum()
     }
 

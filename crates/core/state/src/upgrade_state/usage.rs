@@ -59,6 +59,8 @@ struct Demand {
     wanted: u32,
     /// Its own limit, which applies if the serving process has removed the target or pool.
     max: u32,
+    /// Those of `held` that end by themselves.
+    finite: u32,
 }
 
 impl Usage {
@@ -78,8 +80,10 @@ impl Usage {
 
     fn add(&mut self, record: &str) -> Option<()> {
         match record.split('\n').collect::<Vec<_>>()[..] {
-            [LEASES, pool, target, held, wanted, max, ..] => {
+            [LEASES, pool, target, held, wanted, max, ref rest @ ..] => {
                 let demand = Demand {
+                    // Release 0.9.0 does not tell them apart, and none of its downloads must be cut.
+                    finite: rest.first().unwrap_or(&held).parse().ok()?,
                     held: held.parse().ok()?,
                     wanted: wanted.parse().ok()?,
                     max: max.parse().ok()?,
@@ -193,19 +197,19 @@ impl Registry {
     }
 }
 
-fn record(pool: &Pool, target: Option<&Target>, Demand { held, wanted, max }: Demand) -> String {
+fn record(pool: &Pool, target: Option<&Target>, demand: Demand) -> String {
+    let Demand { held, wanted, max, finite } = demand;
     let address = target.map(|target| target.address.to_string()).unwrap_or_default();
-    format!("{LEASES}\n{}\n{address}\n{held}\n{wanted}\n{max}", pool.name())
+    format!("{LEASES}\n{}\n{address}\n{held}\n{wanted}\n{max}\n{finite}", pool.name())
 }
 
 fn export_pool(pool: &Pool, records: &mut Vec<String>) {
-    let mut add = |target, held, wanted, max: Option<u32>| {
+    let mut add = |target: Option<&Target>, held, wanted, max: Option<u32>| {
         if held > 0 || wanted > 0 {
-            records.push(record(
-                pool,
-                target,
-                Demand { held, wanted, max: max.unwrap_or(u32::MAX) },
-            ));
+            let finite = target.map_or(0, |target| target.live.own_finite_requests());
+            let finite = u32::try_from(finite).unwrap_or(u32::MAX);
+            let demand = Demand { held, wanted, max: max.unwrap_or(u32::MAX), finite };
+            records.push(record(pool, target, demand));
         }
     };
     // No permit helps a request that waits for an expected target.
@@ -239,6 +243,7 @@ fn share_pool(pool: &Pool, is_removed: bool, reports: &[Usage], grants: &mut [Ve
         let held: u32 = demands.clone().map(|demand| demand.held).sum();
         let wanted = demands.clone().map(|demand| demand.wanted).sum();
         let limit: &SharedLimit = target.map_or(&pool.live.shared, |target| &target.live.shared);
+        limit.set_finite_elsewhere(demands.clone().map(|demand| demand.finite).sum());
         // First, so that no worker takes a permit that is about to be granted.
         freed = freed.saturating_add(limit.reserve(held, wanted));
         let own = target.map_or(&*pool.live.limited, |target| &target.live.limited);
@@ -306,4 +311,30 @@ fn route_limits(view: &ListenerView) -> impl Iterator<Item = (String, &Concurren
         let limit = filters.exports.concurrency_limit.as_deref()?;
         Some((format!("{}/{}", view.config.name, hash_bytes(label.as_bytes())), limit))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_config::{EmptySource, load};
+
+    use super::*;
+
+    #[test]
+    fn the_finite_requests_of_old_processes_count() {
+        let text = "[site.'http://a.test']\ntargets = ['10.0.0.1:1']";
+        let registry = Registry::new(1, load(text, "test", &EmptySource).unwrap(), 1);
+        let snapshot = registry.snapshot();
+        let pool = &snapshot.pools["a.test"];
+        let target = &*pool.targets[0];
+        let finite = |records: &[String]| {
+            registry.share_limits(&[Usage::parse(records)], SharingStage::Serving);
+            target.live.finite_requests()
+        };
+
+        let current = record(pool, Some(target), Demand { held: 3, wanted: 0, max: 9, finite: 1 });
+        let of_last_release = current.rsplit_once('\n').unwrap().0.to_owned();
+        assert_eq!(finite(&[current]), 1);
+        assert_eq!(finite(&[of_last_release]), 3);
+        assert_eq!(finite(&[]), 0);
+    }
 }
