@@ -88,6 +88,12 @@ fn of_deployments(before: &Snapshot, new: &Config) -> Vec<String> {
             if name != old {
                 lines.push(format!("pool {old} becomes {name}, and keeps its deployed targets"));
             }
+            if new.pool(name.as_str()).is_some_and(|pool| deployed.ignores_edit(&pool.targets)) {
+                lines.push(format!(
+                    "pool {name}: its deployed targets get only those changed settings on which all \
+                     of its `targets` agree"
+                ));
+            }
         } else if new.pool(old.as_str()).is_some_and(|pool| !deployed.applies_to(pool)) {
             lines.push(format!("pool {old}: the changed `targets` replace the deployed ones"));
         } else if let Some(pool) =
