@@ -155,3 +155,38 @@ fn a_deployment_passes_on_labels_only_if_all_targets_have_the_same() {
     deploy().expect_success();
     assert_eq!(servers(&proxy, "/v2"), "c");
 }
+
+#[test]
+fn a_client_keeps_its_target_in_each_subset() {
+    let origins = ["a", "b", "c", "d", "e"].map(Origin::start);
+    for by in ["cookie", "client-ip"] {
+        let mut config = with_routes(Config::http().pool(format!("affinity.by = '{by}'")));
+        for (origin, labels) in origins.iter().zip([V1, V1, V1, V2, V2]) {
+            config = config.target_with(origin, labels);
+        }
+        let proxy = start(config.pool("algorithm = 'round-robin'"));
+
+        let mut jar = std::collections::BTreeMap::new();
+        let mut visit = |path: &str| {
+            let cookies: Vec<_> =
+                jar.iter().map(|(name, value)| format!("{name}={value}")).collect();
+            let mut client = Client::connect(proxy.web());
+            client.send(format!(
+                "GET {path} HTTP/1.1\r\nhost: a\r\ncookie: {}\r\n\r\n",
+                cookies.join("; ")
+            ));
+            let response = client.response("GET");
+            if let Some(cookie) = response.header("set-cookie") {
+                let (name, value) = cookie.split(';').next().unwrap().split_once('=').unwrap();
+                jar.insert(name.to_owned(), value.to_owned());
+            }
+            response.origin().to_owned()
+        };
+
+        let first = ["/v1", "/v2"].map(&mut visit);
+        for _ in 0..4 {
+            assert_eq!(["/v1", "/v2"].map(&mut visit), first, "{by}");
+        }
+        assert!(first.contains(&visit("/")), "{by}: the whole pool shares a session");
+    }
+}

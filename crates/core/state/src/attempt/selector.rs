@@ -173,12 +173,16 @@ impl TargetSelector {
     }
 
     fn selection_context(&self, worker: &Worker, now: Instant) -> SelectionContext {
+        let context = worker.selection_context(self.client.addr, now);
         SelectionContext {
             bound_target: self.client.bound_target,
-            affinity_addr: self.client.affinity_addr,
+            affinity_addr: self
+                .client
+                .affinity_addr
+                .map(|key| self.pool.table_key(key, context.now)),
             is_upgrade: self.client.is_upgrade,
             page: self.client.page,
-            ..worker.selection_context(self.client.addr, now)
+            ..context
         }
     }
 

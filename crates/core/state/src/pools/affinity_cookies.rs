@@ -74,16 +74,36 @@ impl AffinityCookies {
 
     /// The target that a request's `Cookie` fields name, and whether the cookie was made with the
     /// current secret. An unknown or forged cookie counts as none.
-    pub fn find_target<'v>(
+    ///
+    /// The cookie whose name ends with `own_suffix` comes first. The pool's other cookies count if
+    /// their target `is_member`, so that subsets with a common target share the client's session.
+    pub(crate) fn find_target<'v>(
         &self,
         fields: impl Iterator<Item = &'v [u8]>,
+        own_suffix: &str,
+        is_member: impl Fn(TargetId) -> bool,
     ) -> Option<(TargetId, bool)> {
-        let mut pairs = fields.flat_map(|value| value.split(|byte| *byte == b';'));
-        pairs.find_map(|pair| {
-            let value =
-                pair.trim_ascii_start().strip_prefix(self.name.as_bytes())?.strip_prefix(b"=")?;
-            self.targets.get(<&SignedToken>::try_from(value.trim_ascii_end()).ok()?).copied()
-        })
+        let mut shared = None;
+        for pair in fields.flat_map(|value| value.split(|byte| *byte == b';')) {
+            let Some((suffix, found)) = self.read_pair(pair) else { continue };
+            if !is_member(found.0) {
+                continue;
+            }
+            if suffix == own_suffix.as_bytes() {
+                return Some(found);
+            }
+            shared = shared.or(Some(found));
+        }
+        shared
+    }
+
+    /// The suffix of the name and the target, if this is a valid cookie of the pool.
+    fn read_pair<'v>(&self, pair: &'v [u8]) -> Option<(&'v [u8], (TargetId, bool))> {
+        let rest = pair.trim_ascii().strip_prefix(self.name.as_bytes())?;
+        let (suffix, value) = rest.split_at(rest.iter().position(|byte| *byte == b'=')?);
+        let token = <&SignedToken>::try_from(&value[1..]).ok()?;
+        let found = *self.targets.get(token)?;
+        is_suffix(suffix).then_some((suffix, found))
     }
 
     /// Whether a `Cookie` field has nothing but affinity cookies: that of `own`, and those of other
@@ -99,7 +119,10 @@ impl AffinityCookies {
                 text.iter().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(byte))
             };
             let is_default_name = name.starts_with(b"ek-") && is_plain(name);
-            (is_default_name || own.is_some_and(|own| own.name.as_bytes() == name))
+            (is_default_name
+                || own
+                    .and_then(|own| name.strip_prefix(own.name.as_bytes()))
+                    .is_some_and(is_suffix))
                 && value.len() == size_of::<SignedToken>()
                 && is_plain(value)
         })
@@ -107,7 +130,12 @@ impl AffinityCookies {
 
     /// The value of `Set-Cookie` that binds a client to this target. `None` for the emergency
     /// target: its clients go back as soon as another one is available.
-    pub fn set_cookie_value(&self, target: TargetId, is_secure: bool) -> Option<String> {
+    pub(crate) fn set_cookie_value(
+        &self,
+        target: TargetId,
+        suffix: &str,
+        is_secure: bool,
+    ) -> Option<String> {
         let token = std::str::from_utf8(self.tokens.get(&target)?).ok()?;
         let same_site = match self.same_site {
             SameSite::Lax => "Lax",
@@ -116,9 +144,23 @@ impl AffinityCookies {
         };
         let secure = if is_secure || self.same_site == SameSite::None { "; Secure" } else { "" };
         Some(format!(
-            "{}={token}{}; HttpOnly; SameSite={same_site}{secure}",
+            "{}{suffix}={token}{}; HttpOnly; SameSite={same_site}{secure}",
             self.name, self.attributes
         ))
+    }
+}
+
+/// What follows the name of the pool's cookie in that of a subset with this hash.
+pub(crate) fn subset_suffix(hash: u64) -> Box<str> {
+    format!("-{:08x}", hash >> 32).into()
+}
+
+/// Whether this is empty, or a [`subset_suffix`].
+fn is_suffix(text: &[u8]) -> bool {
+    match text {
+        [] => true,
+        [b'-', digits @ ..] => digits.len() == 8 && digits.iter().all(u8::is_ascii_hexdigit),
+        _ => false,
     }
 }
 
@@ -164,7 +206,7 @@ mod tests {
 
     fn issued_cookie(cookies: &AffinityCookies, target: u32) -> String {
         cookies
-            .set_cookie_value(TargetId(target), false)
+            .set_cookie_value(TargetId(target), "", false)
             .unwrap()
             .split(';')
             .next()
@@ -173,7 +215,9 @@ mod tests {
     }
 
     fn wanted(cookies: &AffinityCookies, fields: &[&str]) -> Option<u32> {
-        cookies.find_target(fields.iter().map(|field| field.as_bytes())).map(|(id, _)| id.0)
+        cookies
+            .find_target(fields.iter().map(|field| field.as_bytes()), "", |_| true)
+            .map(|(id, _)| id.0)
     }
 
     #[test]
@@ -194,9 +238,9 @@ mod tests {
             let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
             assert_eq!(wanted(&cookies, &fields), expected, "{fields:?}");
         }
-        let all = cookies.set_cookie_value(TargetId(1), true).unwrap();
+        let all = cookies.set_cookie_value(TargetId(1), "", true).unwrap();
         assert!(all.ends_with("; Path=/; HttpOnly; SameSite=Lax; Secure"), "{all}");
-        assert_eq!(cookies.set_cookie_value(TargetId(3), true), None);
+        assert_eq!(cookies.set_cookie_value(TargetId(3), "", true), None);
     }
 
     #[test]
@@ -240,6 +284,6 @@ mod tests {
             [one, two, three].map(|one| wanted(&cookies, &[&one])),
             [None, Some(2), Some(3)]
         );
-        assert_eq!(cookies.set_cookie_value(TargetId(1), false), None);
+        assert_eq!(cookies.set_cookie_value(TargetId(1), "", false), None);
     }
 }

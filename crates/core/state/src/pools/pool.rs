@@ -116,6 +116,10 @@ pub(crate) struct SubsetInfo {
     pub(crate) subset: Subset,
     /// See [`Pool::cache_name`].
     pub(crate) cache_name: Box<str>,
+    /// Follows the name of the affinity cookie.
+    pub(crate) cookie_suffix: Box<str>,
+    /// Of `cache_name`, so all nodes have the same.
+    pub(crate) hash: u64,
     /// The whole pool has targets, but none of them belongs to the subset.
     pub(crate) is_unmatched: bool,
     /// The version of the whole pool that it was made from.

@@ -1,18 +1,19 @@
 //! A subset is a pool of its own for selection, with fewer targets.
 //!
 //! It shares the name, the limits, the queue, the counters and the targets of the whole pool, and has only
-//! its own tables. So health, priorities, affinity and retries work in it without further code.
+//! its own tables. So health, priorities and retries work in it without further code.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
 use crossbeam_utils::CachePadded;
-use evenkeel_balance::{Algorithm, HashKey, Table, TargetIndex};
+use evenkeel_balance::{Algorithm, HashKey, Table, TargetIndex, hash_bytes};
 use evenkeel_types::{IdMap, SplitMix64, Subset, TargetAddr, TargetName};
 use parking_lot::Mutex;
 
 use crate::atomic::AtomicU64;
+use crate::pools::affinity_cookies::subset_suffix;
 use crate::pools::agent_kinds::AgentSlots;
 use crate::pools::label_index::LabelIndex;
 use crate::pools::pool::{Canary, FailOpen, KnownSubsets, Pool, SubsetInfo, TargetSlot};
@@ -153,6 +154,8 @@ impl Pool {
         };
         let expected = self.expected.or_else(|| supply.expectation());
         let slots = targets.iter().map(|target| target.id).zip((0..).map(TargetIndex));
+        let cache_name = cache_name(self.name().as_str(), subset);
+        let hash = hash_bytes(cache_name.as_bytes());
         Self {
             number: self.subset_number(subset),
             config: Arc::clone(&self.config),
@@ -177,7 +180,14 @@ impl Pool {
             sequence: Arc::new(CachePadded::new(AtomicU64::new(first_turn()))),
             subset: Some(Box::new(SubsetInfo {
                 subset: subset.clone(),
-                cache_name: cache_name(self.name().as_str(), subset),
+                cache_name,
+                // A filter that names the target binds the client to it for the whole pool.
+                cookie_suffix: if subset.target.is_some() {
+                    "".into()
+                } else {
+                    subset_suffix(hash)
+                },
+                hash,
                 is_unmatched,
                 whole: Arc::downgrade(self),
             })),

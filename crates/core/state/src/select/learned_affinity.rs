@@ -44,11 +44,13 @@ impl Pool {
         };
 
         let now = uptime();
+        let is_sent = sent == Some(AffinityKey::Client(key));
+        let key = self.table_key(key, now);
         let entry = clients.peek(key, now);
         let issuer = entry.filter(|entry| entry.is_issued).map(|entry| entry.first);
         let is_new = if issuer == Some(target.id) {
             false
-        } else if sent == Some(AffinityKey::Client(key)) {
+        } else if is_sent {
             // Servers repeat a header even for a session that they reject. One that sets the cookie
             // again has taken the session over.
             let is_cookie = matches!(affinity.by, AffinitySource::ApplicationCookie(_));
@@ -71,6 +73,7 @@ impl Pool {
             return false;
         };
         let now = uptime();
+        let key = self.table_key(key, now);
         let moved =
             clients.peek(key, now).filter(|entry| entry.is_issued && entry.first != target.id);
         let Some(entry) = moved else { return false };
@@ -86,7 +89,7 @@ impl Pool {
 
     /// The target that has issued the session with this key, if one has.
     pub(crate) fn issuer(&self, key: IpAddr) -> Option<TargetId> {
-        let entry = self.clients.as_ref()?.peek(key, uptime())?;
+        let entry = self.clients.as_ref()?.peek(self.table_key(key, uptime()), uptime())?;
         entry.is_issued.then_some(entry.first)
     }
 }

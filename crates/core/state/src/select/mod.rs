@@ -5,3 +5,4 @@ pub(crate) mod dsr_weights;
 mod learned_affinity;
 pub(crate) mod selection;
 pub(crate) mod split;
+mod subset_affinity;

@@ -220,7 +220,7 @@ impl Pool {
         match &self.config.affinity.as_ref()?.by {
             AffinitySource::ClientIp => None,
             AffinitySource::Cookie(_) => {
-                let wanted = self.cookies.as_ref()?.find_target(fields.find_all("cookie"));
+                let wanted = self.target_of_cookies(fields.find_all("cookie"));
                 Some(match wanted {
                     Some((target, true)) => AffinityKey::Target(target),
                     Some((target, false)) => AffinityKey::Outdated(target),

@@ -113,7 +113,7 @@ impl PoolSplit {
         let lines = fields.values(FieldKind::Cookie).rev();
         lines.flat_map(|line| line.rsplit(|byte| *byte == b';')).find_map(|pair| {
             self.eligible(draw).find_map(|(index, Share { pool, .. })| {
-                let (target, _) = pool.cookies.as_ref()?.find_target(std::iter::once(pair))?;
+                let (target, _) = pool.target_of_cookies(std::iter::once(pair))?;
                 self.keeps_client(draw, pool, target).then_some(index)
             })
         })
@@ -128,7 +128,8 @@ impl PoolSplit {
     ) -> Option<usize> {
         let known = self.eligible(draw).filter_map(|(index, Share { pool, .. })| {
             let table = pool.clients.as_ref()?;
-            let entry = table.peek(pool.affinity_addr(fields, client)?, uptime())?;
+            let key = pool.table_key(pool.affinity_addr(fields, client)?, uptime());
+            let entry = table.peek(key, uptime())?;
             self.keeps_client(draw, pool, entry.target).then_some((entry.last_seen, index))
         });
         known.max().map(|(_, index)| index)

@@ -125,12 +125,12 @@ impl Exchange<'_> {
     /// Adds the affinity cookie for this target, unless the client already has it.
     #[inline]
     pub(super) fn set_affinity_cookie(&self, pool: &Pool, target: TargetId, head: &mut Head) {
-        let Some(cookies) = &pool.cookies else { return };
-        if self.request.affinity_key == Some(AffinityKey::Target(target)) {
+        if pool.cookies.is_none() || self.request.affinity_key == Some(AffinityKey::Target(target))
+        {
             return;
         }
 
-        if let Some(cookie) = cookies.set_cookie_value(target, self.request.client.is_secure) {
+        if let Some(cookie) = pool.affinity_cookie(target, self.request.client.is_secure) {
             head.add("set-cookie", cookie);
         }
     }
