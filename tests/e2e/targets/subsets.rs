@@ -190,3 +190,26 @@ fn a_client_keeps_its_target_in_each_subset() {
         assert!(first.contains(&visit("/")), "{by}: the whole pool shares a session");
     }
 }
+
+#[test]
+fn the_last_target_of_a_subset_is_not_drained_and_its_failure_is_a_problem() {
+    let [a, b, mut c] = ["a", "b", "c"].map(Origin::start);
+    let config =
+        Config::http().pool("health = { check = 'tcp', interval = '50ms', timeout = '10s' }");
+    let proxy =
+        start(with_routes(config).target_with(&a, V1).target_with(&b, V1).target_with(&c, V2));
+    wait_until("the probes", WAIT_TIMEOUT, || proxy.admin.status().targets_up == 3);
+    let drain =
+        |origin: &Origin| run_cli_on(&proxy, &["target", "drain", "app", &origin.to_string()]);
+
+    drain(&a).expect_success();
+    let refused = drain(&b);
+    assert!(refused.stderr.contains("last available target with version=1"), "{}", refused.stderr);
+    assert_eq!(servers(&proxy, "/v1"), "b");
+
+    c.kill();
+    wait_until("the problem", WAIT_TIMEOUT, || {
+        let problems = proxy.admin.status().problems;
+        problems.iter().any(|one| one.message.contains("no available target with version=2"))
+    });
+}

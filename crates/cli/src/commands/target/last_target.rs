@@ -1,6 +1,11 @@
-//! Warns before the last available target of a pool is taken out of service.
+//! Warns before the last available target of a pool or a subset is taken out of service.
 
-use evenkeel_admin_api::{PREFIX, Pool, Target, TargetState, pool_path, target_path, targets_path};
+use std::collections::BTreeMap;
+
+use evenkeel_admin_api::{
+    Listener, PREFIX, Pool, Route, Target, TargetState, pool_path, routes_path, target_path,
+    targets_path,
+};
 use evenkeel_types::{AgentId, TargetAddr};
 
 use crate::client::ApiClient;
@@ -16,7 +21,10 @@ pub(in crate::commands) fn warning(
     let counts: Pool = client.read(&pool_path(pool)).ok()?;
     let target: Target = client.read(&target_path(pool, address)).ok()?;
     let all: Vec<Target> = client.read(&targets_path(pool)).ok()?;
-    describe(&counts, &target, &all)
+    describe(&counts, &target, &all).or_else(|| {
+        let subsets = if target.labels.is_empty() { Vec::new() } else { subsets_of(client, pool) };
+        subsets.iter().find_map(|subset| describe_subset(&counts, subset, &target, &all))
+    })
 }
 
 /// The warnings for all pools that have this agent.
@@ -25,6 +33,46 @@ pub(in crate::commands) fn agent_warnings(client: &mut ApiClient, agent: AgentId
     let mut targets: Vec<Target> = client.read(&format!("{PREFIX}/targets")).unwrap_or_default();
     targets.retain(|target| target.address == address);
     targets.iter().filter_map(|target| warning(client, &target.pool, &address)).collect()
+}
+
+/// The labels by which routes select targets of this pool.
+fn subsets_of(client: &mut ApiClient, pool: &str) -> Vec<BTreeMap<String, String>> {
+    let listeners: Vec<Listener> = client.read(&format!("{PREFIX}/listeners")).unwrap_or_default();
+
+    let mut subsets = Vec::new();
+    for listener in listeners {
+        let routes: Vec<Route> = client.read(&routes_path(&listener.name)).unwrap_or_default();
+        for Route { keys, .. } in routes {
+            let share = keys.0.get("split").and_then(|shares| shares[pool].as_u64());
+            let uses_pool = keys.0.get("pool").is_some_and(|own| own == pool) || share > Some(0);
+            if uses_pool && let Some(subset) = keys.0.get("subset") {
+                subsets.extend(serde_json::from_value::<BTreeMap<_, _>>(subset.clone()).ok());
+            }
+        }
+    }
+    subsets
+}
+
+fn describe_subset(
+    pool: &Pool,
+    subset: &BTreeMap<String, String>,
+    target: &Target,
+    all: &[Target],
+) -> Option<String> {
+    let serves = |one: &Target| {
+        is_working(one) && subset.iter().all(|(name, value)| one.labels.get(name) == Some(value))
+    };
+    if !serves(target) || all.iter().any(|other| other.id != target.id && serves(other)) {
+        return None;
+    }
+
+    let labels: Vec<_> = subset.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    Some(sanitize(&format!(
+        "{} is the last available target with {} in pool {}; without it, the routes to that subset have none",
+        target.address,
+        labels.join(" "),
+        pool.name
+    )))
 }
 
 /// A target that awaits a probe may be stopped.

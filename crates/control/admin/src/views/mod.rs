@@ -15,4 +15,5 @@ mod silent_targets;
 pub(crate) mod sites;
 mod sleep;
 pub(crate) mod states;
+mod subsets;
 pub(crate) mod tail;

@@ -21,7 +21,7 @@ use tokio::time::{MissedTickBehavior, interval};
 
 use crate::app::AppState;
 use crate::control::FileStatus;
-use crate::views::{certificates, convert, firewalls, mutes, silent_targets, sleep};
+use crate::views::{certificates, convert, firewalls, mutes, silent_targets, sleep, subsets};
 
 /// While nothing happens, this many pools and routes are checked per second, so that a large
 /// configuration stays cheap when it is idle.
@@ -84,6 +84,7 @@ impl AppState {
             found.discovery(pool);
             found.latencies(pool);
         }
+        found.0.extend(subsets::find(snapshot).into_values());
         for pool in missing_endpoints(snapshot) {
             if switched_off.contains(&pool) {
                 found.maintenance(&pool);
