@@ -425,3 +425,15 @@ fn only_the_file_can_name_its_programs() {
     );
     assert!(response.text().contains("can only be configured in the file"), "{response:?}");
 }
+
+#[test]
+fn another_pool_of_the_same_server_wakes_it() {
+    let app = App::new(false);
+    let address = app.origin().to_string();
+    let config = app.config(HOUR).add_pool("api", [&address], "");
+    let proxy = start_asleep(config.route("path = '/api'", "pool = 'api'"));
+
+    assert_eq!(Client::connect(proxy.web()).get("/api").origin(), "a");
+    assert_eq!(app.calls(), "start");
+    wait_status(&proxy, SleepStatus::Awake);
+}

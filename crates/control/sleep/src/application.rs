@@ -1,12 +1,12 @@
 //! Groups pools into applications. Pools with the same `stop` program, or with a container in common,
 //! sleep together, since stopping one would cut the work of the others.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::{Config, Sleep, SleepContainer};
-use evenkeel_types::PoolName;
+use evenkeel_types::{PoolName, TargetAddr};
 
 /// Identifies an application across reloads.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -27,12 +27,34 @@ pub(crate) struct Application {
     pub(crate) stop: Vec<String>,
     /// In the order in which they start.
     pub(crate) containers: Vec<SleepContainer>,
+    /// Its servers in pools that also have others, and so do not sleep.
+    pub(crate) other_uses: Vec<(PoolName, TargetAddr)>,
 }
 
 pub(crate) fn group(config: &Config) -> HashMap<ApplicationKey, Arc<Application>> {
     let sleeping =
         config.pools.iter().filter_map(|pool| Some((&pool.name, pool.sleep.as_deref()?)));
-    group_pools(sleeping)
+    let mut applications = group_pools(sleeping);
+    for application in applications.values_mut().filter_map(Arc::get_mut) {
+        // The addresses of containers are unknown while they are stopped.
+        if application.containers.is_empty() {
+            application.other_uses = other_uses(config, &application.pools);
+        }
+    }
+    applications
+}
+
+fn other_uses(config: &Config, pools: &[PoolName]) -> Vec<(PoolName, TargetAddr)> {
+    let own = pools.iter().filter_map(|name| config.pool(name.as_str()));
+    let own: HashSet<_> =
+        own.flat_map(|pool| &pool.targets).map(|target| &target.address).collect();
+
+    let mut uses = Vec::new();
+    for pool in config.pools.iter().filter(|pool| pool.sleep.is_none()) {
+        let shared = pool.targets.iter().filter(|target| own.contains(&target.address));
+        uses.extend(shared.map(|target| (pool.name.clone(), target.address.clone())));
+    }
+    uses
 }
 
 fn group_pools<'c>(
@@ -67,6 +89,7 @@ impl Application {
             start: if sleep.start.is_empty() { Vec::new() } else { vec![sleep.start.clone()] },
             stop: sleep.stop.clone(),
             containers: sleep.containers.clone(),
+            other_uses: Vec::new(),
         }
     }
 

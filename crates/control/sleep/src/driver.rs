@@ -73,6 +73,14 @@ impl Driver {
             }
         }
 
+        let snapshot = registry.snapshot();
+        for (pool, address) in &self.application.other_uses {
+            let mut targets = snapshot.pools.get(pool).into_iter().flat_map(|pool| &pool.targets);
+            let is_busy = targets.any(|one| one.address == *address && one.live.in_flight() > 0);
+            seen.has_work |= is_busy;
+            seen.was_used |= is_busy;
+        }
+
         let (connected, expected) = host.node_counts();
         if connected > 0 || expected > 0 {
             let mut others = registry.sleep().other_nodes(&self.application.pools);

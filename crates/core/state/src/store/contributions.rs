@@ -60,6 +60,7 @@ impl RoutingState {
         let Merged { mut config, certificates, tls_files, mut rejected } =
             contributed.sources.merge(&self.base);
         self.deployments.apply(&mut config);
+        super::sleep::share_sleep(&mut config);
         loaded.extend(tls_files);
         let certificates =
             contributed.certificates.check(certificates, &config, &mut rejected, now);

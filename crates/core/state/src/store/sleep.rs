@@ -1,12 +1,40 @@
 //! Applies the state of an application to its pools.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use evenkeel_types::{PoolName, Reason, TargetId};
+use evenkeel_config::{Config, Pool};
+use evenkeel_types::{PoolName, Reason, TargetAddr, TargetId};
 
 use super::{PoolState, RoutingState};
 use crate::pools::sleep::{SleepPhase, SleepState};
 use crate::pools::target::{TargetOrigin, TargetStatus};
+
+/// Gives a pool the `sleep` of another one that has all of its targets, since that stops its servers
+/// too, and only a pool with `sleep` wakes them.
+pub(super) fn share_sleep(config: &mut Config) {
+    let is_in_file = |pool: &Pool| pool.origin.is_none() && pool.discover.is_none();
+    let sleeping = config.pools.iter().filter(|pool| pool.sleep.is_some() && is_in_file(pool));
+    let sleeping: Vec<_> = sleeping.cloned().collect();
+    if sleeping.is_empty() {
+        return;
+    }
+
+    for pool in &mut config.pools {
+        if pool.sleep.is_some() || pool.targets.is_empty() || !is_in_file(pool) {
+            continue;
+        }
+        let has_all = |other: &&Arc<Pool>| {
+            let has = |address: &TargetAddr| {
+                other.targets.iter().any(|target| target.address == *address)
+            };
+            pool.targets.iter().map(|target| &target.address).all(has)
+        };
+        if let Some(owner) = sleeping.iter().find(has_all) {
+            Arc::make_mut(pool).sleep.clone_from(&owner.sleep);
+        }
+    }
+}
 
 impl RoutingState {
     pub(super) fn set_sleep(&mut self, pools: &[PoolName], sleep: &SleepState, now: Duration) {
