@@ -437,3 +437,19 @@ fn another_pool_of_the_same_server_wakes_it() {
     assert_eq!(app.calls(), "start");
     wait_status(&proxy, SleepStatus::Awake);
 }
+
+#[test]
+fn a_disabled_target_holds_no_client_and_is_enabled_while_it_sleeps() {
+    let app = App::new(false);
+    let proxy = start_asleep(app.config(HOUR));
+    let address = app.origin().to_string();
+    let order = |word| {
+        crate::process::helpers::run_cli_on(&proxy, &["target", word, "app", &address])
+            .expect_success()
+    };
+
+    order("disable");
+    assert_eq!(Client::connect(proxy.web()).get("/").status_and_reason(), (503, "no-target"));
+    order("enable");
+    assert_eq!(Client::connect(proxy.web()).get("/").origin(), "a");
+}

@@ -5,8 +5,8 @@ use std::io::IsTerminal;
 use std::time::{Duration, Instant};
 
 use evenkeel_admin_api::{
-    Duty, EditTarget, FailedProbe, NewTarget, Outlasts, Pool, Target as ApiTarget, TargetState,
-    drain_path, pool_path, target_path, targets_path,
+    Duty, EditTarget, FailedProbe, NewTarget, Outlasts, Pool, SleepStatus, Target as ApiTarget,
+    TargetState, drain_path, pool_path, target_path, targets_path,
 };
 use evenkeel_telemetry::humanize::plural;
 
@@ -127,7 +127,9 @@ fn await_server(
     place: &TargetArgs,
     timeout: Duration,
 ) -> Result<(), CliError> {
-    if client.read::<Pool>(&pool_path(place.pool.as_str()))?.check.is_some() {
+    let pool: Pool = client.read(&pool_path(place.pool.as_str()))?;
+    // The next client starts an application that sleeps.
+    if pool.check.is_some() || pool.sleep.is_some_and(|sleep| sleep != SleepStatus::Awake) {
         return Ok(());
     }
 

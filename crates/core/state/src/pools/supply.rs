@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_config::edit::AdminState;
+
 use crate::pools::expectation::{Expectation, WaitCause};
 use crate::pools::pool::PoolAdminState;
 use crate::pools::sleep::SleepPhase;
@@ -36,6 +38,7 @@ impl PoolSupply<'_> {
             (WaitCause::Pause, Duration::from_secs(self.admin_state.pause_s.into()))
         } else if self.admin_state.is_enabled()
             && self.sleep_phase.is_some_and(SleepPhase::holds_clients)
+            && !self.are_all_taken_out()
             && let Some(sleep) = &self.config.sleep
         {
             (WaitCause::Sleep, sleep.timeout * SLEEP_STEPS)
@@ -47,6 +50,12 @@ impl PoolSupply<'_> {
             return None;
         };
         Some(Expectation { cause, max_wait })
+    }
+
+    /// Whether an operator has drained or disabled every target, so that a start would serve no client.
+    fn are_all_taken_out(&self) -> bool {
+        let mut members = self.targets.iter().filter(|target| !target.emergency).peekable();
+        members.peek().is_some() && members.all(|target| target.admin_state != AdminState::Enabled)
     }
 
     fn awaits_probes(&self) -> bool {
