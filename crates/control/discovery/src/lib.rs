@@ -20,6 +20,6 @@ pub use dns::transport::exchange_tcp;
 pub use dns::watcher::{DnsWatcher, MAX_LOOKUPS};
 pub use sources::file::read_target_file;
 pub use sources::{
-    ContainerCommand, ContainerError, DiscoveryPaths, DiscoverySources, DockerRoutes, NameResolver,
-    RemoteService, command_container,
+    ContainerCommand, ContainerError, ContainerRun, DiscoveryPaths, DiscoverySources, DockerRoutes,
+    NameResolver, RemoteService, command_container, inspect_container,
 };

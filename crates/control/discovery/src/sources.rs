@@ -34,7 +34,10 @@ use tokio::task::AbortHandle;
 use tokio::time::timeout;
 
 use crate::dns::client_cache::DnsClientCache;
-pub use docker::{ContainerCommand, ContainerError, DockerRoutes, command_container};
+pub use docker::{
+    ContainerCommand, ContainerError, ContainerRun, DockerRoutes, command_container,
+    inspect_container,
+};
 pub use remote_service::{NameResolver, RemoteService};
 use removal_limit::UnlistedTargets;
 use watcher::SourceWatcher;

@@ -27,6 +27,8 @@ pub(crate) struct Application {
     pub(crate) stop: Vec<String>,
     /// In the order in which they start.
     pub(crate) containers: Vec<SleepContainer>,
+    /// The IDs of the containers of each pool.
+    pub(crate) containers_by_pool: Vec<Vec<String>>,
     /// Its servers in pools that also have others, and so do not sleep.
     pub(crate) other_uses: Vec<(PoolName, TargetAddr)>,
 }
@@ -89,6 +91,7 @@ impl Application {
             start: if sleep.start.is_empty() { Vec::new() } else { vec![sleep.start.clone()] },
             stop: sleep.stop.clone(),
             containers: sleep.containers.clone(),
+            containers_by_pool: vec![sleep.containers.iter().map(|one| one.id.clone()).collect()],
             other_uses: Vec::new(),
         }
     }
@@ -107,6 +110,7 @@ impl Application {
         self.stop = other.stop;
         add_missing(&mut self.start, other.start);
         add_missing(&mut self.containers, other.containers);
+        add_missing(&mut self.containers_by_pool, other.containers_by_pool);
     }
 
     /// What messages call it.

@@ -19,6 +19,8 @@ struct Driver {
     state: SleepState,
     /// Notified when a client needs the application.
     needed: Arc<Notify>,
+    /// The IDs of the containers that the last stop has put to sleep, until the application is awake.
+    stopped: Vec<String>,
 }
 
 /// Runs until the application is no longer configured.
@@ -26,7 +28,14 @@ pub(crate) async fn run(context: Arc<Context>, mut changes: watch::Receiver<Arc<
     let application = Arc::clone(&changes.borrow_and_update());
     let machine = Machine::new(application.idle_time, uptime());
     let state = SleepState::default();
-    let mut driver = Driver { context, application, machine, state, needed: Arc::default() };
+    let mut driver = Driver {
+        context,
+        application,
+        machine,
+        state,
+        needed: Arc::default(),
+        stopped: Vec::new(),
+    };
 
     while let Ok(has_changed) = changes.has_changed() {
         if has_changed {
@@ -94,6 +103,7 @@ impl Driver {
     fn publish(&mut self) {
         let phase = self.machine.phase();
         if phase == SleepPhase::Awake {
+            self.stopped.clear();
             self.state.start_error = None;
             self.state.awake_since.get_or_insert_with(uptime);
         } else {
@@ -106,7 +116,11 @@ impl Driver {
     async fn check(&mut self, needs_all: bool, changes: &watch::Receiver<Arc<Application>>) {
         let phase = self.machine.phase();
         let application = Arc::clone(&changes.borrow());
-        let is_running = presence::is_running(&self.context, &application, phase, needs_all).await;
+        let is_running = if needs_all && !application.containers.is_empty() {
+            presence::are_all_running(&self.context, &application).await
+        } else {
+            presence::is_running(&self.context, &application, phase).await
+        };
 
         let pool = self.application.name();
         match (phase, is_running) {
@@ -118,6 +132,10 @@ impl Driver {
             }
             _ => {}
         }
+        if phase == SleepPhase::Asleep && is_running {
+            // That may have been another version, which then replaces the stopped one.
+            self.stopped.clear();
+        }
         if !is_running {
             self.state.stop_error = None;
         }
@@ -125,7 +143,8 @@ impl Driver {
     }
 
     async fn start(&mut self, is_running: bool) {
-        let result = switch::wake(&self.context, &self.application, is_running).await;
+        let result =
+            switch::wake(&self.context, &self.application, is_running, &self.stopped).await;
 
         let pool = self.application.name();
         match &result {
@@ -137,6 +156,8 @@ impl Driver {
     }
 
     async fn stop(&mut self, changes: &watch::Receiver<Arc<Application>>) {
+        let running = self.application.containers.iter().filter(|container| container.is_running);
+        self.stopped = running.map(|container| container.id.clone()).collect();
         let stopped = switch::stop(&self.context, &self.application).await;
 
         let pool = self.application.name();
@@ -156,7 +177,7 @@ impl Driver {
         let is_needed = self.pools().iter().any(|pool| pool.sleep.is_none());
         if is_needed
             && self.machine.phase().is_stopped()
-            && let Err(error) = switch::start(&self.context, &self.application).await
+            && let Err(error) = switch::start(&self.context, &self.application, &self.stopped).await
         {
             warn!("pool {}: its application does not start: {error}", self.application.name());
         }

@@ -10,6 +10,7 @@ mod context;
 mod driver;
 mod machine;
 mod presence;
+mod retired;
 mod switch;
 
 use std::collections::HashMap;

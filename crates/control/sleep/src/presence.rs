@@ -17,6 +17,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::application::Application;
 use crate::context::Context;
 use crate::machine::StopResult;
+use crate::retired::current_containers;
 
 /// A suspended machine does not refuse a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -48,16 +49,20 @@ enum Test {
     Ready,
 }
 
+/// Whether all containers that belong to the application run.
+pub(crate) async fn are_all_running(context: &Context, application: &Application) -> bool {
+    application.containers.iter().any(|container| container.is_running)
+        && current_containers(context, application, &[]).await.iter().all(|one| one.is_running)
+}
+
 /// The daemon knows that for containers. Otherwise, one target must accept a connection.
 pub(crate) async fn is_running(
     context: &Arc<Context>,
     application: &Application,
     phase: SleepPhase,
-    needs_all: bool,
 ) -> bool {
-    let mut running = application.containers.iter().map(|container| container.is_running);
     if !application.containers.is_empty() {
-        return if needs_all { running.all(|it| it) } else { running.any(|it| it) };
+        return application.containers.iter().any(|container| container.is_running);
     }
 
     look_up(context, application).await;
@@ -73,7 +78,7 @@ pub(crate) async fn await_end(
     let mut interval = TEST_INTERVAL;
     loop {
         let application = Arc::clone(&changes.borrow());
-        if !is_running(context, &application, SleepPhase::Stopping, false).await {
+        if !is_running(context, &application, SleepPhase::Stopping).await {
             return StopResult::Closed;
         }
         if Instant::now() >= deadline {

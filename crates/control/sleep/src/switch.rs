@@ -11,6 +11,7 @@ use tokio::time::timeout;
 use crate::application::Application;
 use crate::context::Context;
 use crate::presence::{Unready, await_ready};
+use crate::retired::current_containers;
 
 /// Why an application has not started or stopped.
 #[derive(Debug, thiserror::Error)]
@@ -28,9 +29,11 @@ pub(crate) async fn wake(
     context: &Arc<Context>,
     application: &Application,
     is_running: bool,
+    stopped: &[String],
 ) -> Result<(), SwitchError> {
-    if !is_running {
-        start(context, application).await?;
+    // An outdated listing may show a stopped container as running, and a needless start does nothing.
+    if !is_running || !application.containers.is_empty() {
+        start(context, application, stopped).await?;
     }
 
     let time = application.timeout;
@@ -39,11 +42,16 @@ pub(crate) async fn wake(
     ready.map_err(|_| SwitchError::Unready { time, why })
 }
 
-pub(crate) async fn start(context: &Context, application: &Application) -> Result<(), SwitchError> {
+/// `stopped` has the IDs of the containers that were put to sleep.
+pub(crate) async fn start(
+    context: &Context,
+    application: &Application,
+    stopped: &[String],
+) -> Result<(), SwitchError> {
     for program in &application.start {
         run_program_within(program, application.timeout).await?;
     }
-    for container in &application.containers {
+    for container in current_containers(context, application, stopped).await {
         command(context, container, ContainerCommand::Start, application.timeout).await?;
     }
     Ok(())

@@ -201,8 +201,10 @@ fn traefik_resource(url: &str, containers: &[Json]) -> Option<Json> {
     let id = url.strip_prefix("/containers/")?.strip_suffix("/json")?;
     let found = containers.iter().find(|container| container["Id"] == id)?;
     let port = format!("{}/tcp", found["Ports"][0]["PrivatePort"]);
+    let is_running = found["State"] != "exited";
     Some(json!({
-        "Id": id, "Name": found["Names"][0], "State": { "Status": "running", "Running": true },
+        "Id": id, "Name": found["Names"][0], "Image": found["ImageID"],
+        "State": { "Status": "running", "Running": is_running, "FinishedAt": found["FinishedAt"] },
         "Config": { "Labels": found["Labels"] },
         "NetworkSettings": { "Ports": { port: null }, "Networks": found["NetworkSettings"]["Networks"] },
     }))

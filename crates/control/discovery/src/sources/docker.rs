@@ -15,7 +15,9 @@ use evenkeel_state::Registry;
 use evenkeel_types::{PoolName, TargetAddr};
 
 use super::remote_service::{ListingResult, RemoteService};
-pub use commands::{ContainerCommand, ContainerError, command_container};
+pub use commands::{
+    ContainerCommand, ContainerError, ContainerRun, command_container, inspect_container,
+};
 use daemon::Daemon;
 pub use routes::DockerRoutes;
 

@@ -104,3 +104,39 @@ fn a_middleware_of_sablier_starts_and_stops_its_group() {
     wait_asleep(&proxy, "docker-shop");
     assert_eq!(commands(&daemon), "start id-db, start id-web, stop id-web, stop id-db");
 }
+
+#[test]
+fn waking_starts_only_the_replicas_of_the_image_that_has_run_last() {
+    let origins = ["old", "web", "replica"].map(Origin::start);
+    let container = |index: usize, image: &str, minute: u8| {
+        let mut container = stopped(&labelled(&origins[index], &[SHOP, "evenkeel.sleep=1h"]));
+        container["ImageID"] = image.into();
+        container["FinishedAt"] = format!("2027-01-01T00:0{minute}:00Z").into();
+        container
+    };
+    let containers = [container(0, "v1", 2), container(1, "v2", 3), container(2, "v2", 1)];
+    let daemon = Daemon::start(Engine::Docker, &containers);
+    let proxy = start(config(&daemon, ""));
+    wait_asleep(&proxy, "docker-shop");
+
+    assert_ne!(outcome(proxy.web(), "shop.test/"), "old");
+    let commands = commands(&daemon);
+    assert!(
+        commands.contains("start id-web") && commands.contains("start id-replica"),
+        "{commands}"
+    );
+    assert!(!commands.contains("id-old"), "{commands}");
+}
+
+#[test]
+fn a_container_that_an_outdated_listing_shows_as_running_is_started() {
+    let mut web = Origin::start("web");
+    let running = labelled(&web, &[SHOP, "evenkeel.sleep=1h"]);
+    let daemon = Daemon::start(Engine::Docker, &[stopped(&running)]);
+    web.kill();
+    let proxy = start(config(&daemon, ""));
+    wait_asleep(&proxy, "docker-shop");
+
+    daemon.change(&[running], "container start");
+    wait_until("the start", WAIT_TIMEOUT, || commands(&daemon) == "start id-web");
+}
