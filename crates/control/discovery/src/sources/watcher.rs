@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_config::limits::MAX_PROBLEMS;
-use evenkeel_config::{Discovery, Target, TargetList};
+use evenkeel_config::{Discovery, DiscoverySource, Target, TargetList};
 use evenkeel_state::{ErrorDetail, Registry, TargetOrigin};
 use evenkeel_types::{PoolName, Reason, SplitMix64};
 use tokio::sync::{Mutex, mpsc, watch};
@@ -238,7 +238,11 @@ impl SourceWatcher {
         skipped.into_iter().collect()
     }
 
+    /// `None` for containers too: their addresses pass to others while this process is not running.
     fn state_dir(&self) -> Option<std::path::PathBuf> {
+        if matches!(self.discover.discovery_source, DiscoverySource::Docker(_)) {
+            return None;
+        }
         let configured = self.registry.snapshot().config.state_dir.clone();
         configured.map(|dir| self.paths.folder.join(dir)).or_else(|| self.paths.state_dir.clone())
     }

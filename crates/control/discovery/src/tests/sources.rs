@@ -452,3 +452,15 @@ async fn docker_is_listed_after_each_event() {
     document.set(&container("172.17.0.3"));
     app.until(&["172.17.0.3:80 1"]).await;
 }
+
+#[tokio::test]
+async fn stored_addresses_of_containers_are_not_used() {
+    let dir = TempDir::new();
+    let daemon = format!("unix:{}/docker.sock", dir.path().display());
+    let stored = format!(r#"{{"feed": "docker {daemon}", "targets": ["10.0.0.1:80"]}}"#);
+    fs::create_dir(dir.path().join("state")).unwrap();
+    dir.write("state/app.targets.json", &stored);
+
+    let app = WatchedPool::start(dir.path(), &format!("docker = '{daemon}'")).await;
+    assert_eq!(app.targets(), [] as [&str; 0]);
+}
