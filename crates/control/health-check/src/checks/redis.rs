@@ -7,6 +7,9 @@ use crate::checks::line_protocol::LineConnection;
 use crate::error::ProbeError;
 use crate::transport::Transport;
 
+/// The most lines of `INFO replication` that are read.
+const MAX_INFO_LINES: usize = 64;
+
 pub(crate) async fn check(
     transport: &mut Transport,
     login: &Login,
@@ -37,11 +40,41 @@ pub(crate) async fn check(
     lines.line().await?;
     let is = lines.line().await?;
     let wanted = if role == ReplicationRole::Primary { "master" } else { "slave" };
-    if is == wanted {
-        Ok(())
-    } else {
-        Err(ProbeError::with_detail(Reason::ProbeWrongRole, format!("its role is {is:?}")))
+    if is != wanted {
+        return Err(ProbeError::with_detail(Reason::ProbeWrongRole, format!("its role is {is:?}")));
     }
+    if role == ReplicationRole::Replica { check_sync(&mut lines).await } else { Ok(()) }
+}
+
+/// Reads the rest of a replica's `ROLE`. One that has lost its primary still has the data, but one that
+/// has never reached it serves an empty or old database.
+async fn check_sync(lines: &mut LineConnection<'_>) -> Result<(), ProbeError> {
+    // The host with its length, the port, and the length of the state.
+    for _ in 0..4 {
+        lines.line().await?;
+    }
+    if lines.line().await? == "connected" {
+        return Ok(());
+    }
+
+    // The offset, which is -1 in both cases.
+    lines.line().await?;
+    lines.send(&command(&["INFO", "replication"])).await?;
+    // An ACL may deny the command.
+    if !lines.line().await?.starts_with('$') {
+        return Ok(());
+    }
+    for _ in 0..MAX_INFO_LINES {
+        match lines.line().await?.as_str() {
+            "" => break,
+            "master_link_down_since_seconds:-1" => {
+                let what = "it has not yet loaded the data of its primary";
+                return Err(ProbeError::with_detail(Reason::ProbeNotReady, what));
+            }
+            _ => {}
+        }
+    }
+    Ok(())
 }
 
 async fn log_in(

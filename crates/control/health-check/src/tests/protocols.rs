@@ -88,6 +88,23 @@ async fn redis_must_have_loaded_its_data() {
 }
 
 #[tokio::test]
+async fn a_redis_replica_must_have_reached_its_primary_once() {
+    const LINKED: &str = "*5\r\n$5\r\nslave\r\n$1\r\na\r\n:1\r\n$9\r\nconnected\r\n:7\r\n";
+    const UNLINKED: &str = "*5\r\n$5\r\nslave\r\n$1\r\na\r\n:1\r\n$7\r\nconnect\r\n:-1\r\n";
+    let cases: [(&'static [&'static str], _); 4] = [
+        (&["+PONG\r\n", LINKED], "up"),
+        (&["+PONG\r\n", UNLINKED, "$34\r\nmaster_link_down_since_seconds:9\r\n\r\n"], "up"),
+        (&["+PONG\r\n", UNLINKED, "-NOPERM\r\n"], "up"),
+        (&["+PONG\r\n", UNLINKED, "$35\r\nmaster_link_down_since_seconds:-1\r\n\r\n"], "down"),
+    ];
+    for (responses, expected) in cases {
+        let origin = lines("", responses).0;
+        let check = "{ check = 'redis', role = 'replica', TIMES }";
+        assert_eq!(first_state(origin.addr, check).await.0, expected, "{responses:?}");
+    }
+}
+
+#[tokio::test]
 async fn smtp_probe_sends_quit() {
     let (origin, received) = lines("220-mail.test\r\n220 ready\r\n", &["221 bye\r\n"]);
     assert_eq!(first_state(origin.addr, "{ check = \"smtp\", TIMES }").await, up());
