@@ -23,6 +23,7 @@ mod stall_timeout;
 mod tests;
 mod transcript;
 mod transport;
+mod unanswered;
 
 use std::sync::Arc;
 

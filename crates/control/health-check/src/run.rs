@@ -246,8 +246,12 @@ async fn run_check(
         }
         _ => {}
     }
-    let socket = dial(call).await?;
-    check_over(spec, probe, call, Box::new(socket)).await
+    let kept = call.unanswered.as_ref().and_then(|unanswered| unanswered.take());
+    let transport: Transport = match kept {
+        Some(kept) => kept,
+        None => Box::new(dial(call).await?),
+    };
+    check_over(spec, probe, call, transport).await
 }
 
 /// A `tcp` check of a target that may have no TCP port. It decides only where it has had a response before.

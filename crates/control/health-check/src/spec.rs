@@ -19,6 +19,7 @@ use tokio::task::JoinSet;
 use crate::checks::starttls::StartTls;
 use crate::error::ProbeError;
 use crate::transcript::Transcript;
+use crate::unanswered::UnansweredConnections;
 
 /// Everything that a probe needs to know.
 #[derive(Debug, Clone)]
@@ -93,6 +94,8 @@ pub(crate) struct CheckDestination {
     pub(crate) host: Arc<str>,
     /// The route whose scripts a FastCGI probe runs.
     pub(crate) script_route: Option<Arc<Route>>,
+    /// For a `mysql` check that dials its server directly, and begins in plain text.
+    pub(crate) unanswered: Option<Arc<UnansweredConnections>>,
     timeout_error: Arc<Mutex<Option<ProbeError>>>,
 }
 
@@ -110,7 +113,15 @@ struct CheckSettings<'c> {
 impl CheckDestination {
     fn settings(&self) -> CheckSettings<'_> {
         // This pattern has no `..`, so that a new field does not compile until it is compared.
-        let Self { destination, tls, starttls, host, script_route, timeout_error: _ } = self;
+        let Self {
+            destination,
+            tls,
+            starttls,
+            host,
+            script_route,
+            unanswered: _,
+            timeout_error: _,
+        } = self;
 
         CheckSettings {
             connection: destination.settings_hash(),
@@ -163,6 +174,10 @@ impl TargetProbeSpec {
                 .as_ref()
                 .filter(|_| negotiates_tls(&probe.check))
                 .map(|own| Arc::new(StartTls::new(own, &target.address))),
+            unanswered: (matches!(probe.check, Check::Mysql { .. })
+                && target.peer.is_none()
+                && !matches!(target.destination.addr(), DialAddr::Agent(_)))
+            .then(Arc::default),
             timeout_error: Arc::default(),
         };
         Some(Self {

@@ -187,3 +187,22 @@ async fn of_several_checks_all_must_pass() {
         ("down", Reason::ProbeRefused, String::new())
     );
 }
+
+#[tokio::test]
+async fn the_probes_of_a_stalled_mysql_server_wait_on_one_connection() {
+    let stalled = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let pool = format!(
+        "targets = ['{}']\nhealth = {{ check = 'mysql', interval = '50ms', timeout = '50ms' }}",
+        stalled.local_addr().unwrap()
+    );
+    let _harness = Harness::new(&[("p", pool)]);
+
+    let first_kept = tokio::task::spawn_blocking(move || {
+        stalled.incoming().take(20).position(|stream| {
+            let mut stream = stream.unwrap();
+            stream.set_read_timeout(Some(Duration::from_secs(2))).unwrap();
+            stream.read(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+        })
+    });
+    assert!(first_kept.await.unwrap().is_some(), "every probe has closed its connection");
+}

@@ -18,6 +18,7 @@ use crate::checks::starttls::{self, StartTls};
 use crate::error::ProbeError;
 use crate::spec::CheckDestination;
 use crate::transport::Transport;
+use crate::unanswered::UnansweredConnections;
 
 /// The most packets of a login, or of the result of a query.
 const MAX_PACKETS: usize = 16;
@@ -45,8 +46,9 @@ pub(crate) struct MysqlCheck<'a> {
 
 impl MysqlCheck<'_> {
     pub(crate) async fn run(self, transport: Transport) -> Result<(), ProbeError> {
-        let mut plain = Connection { transport, sequence: 0 };
-        let greeting = parse_greeting(&plain.read().await?)?;
+        let unanswered = self.call.unanswered.as_deref();
+        let connection = Some(Connection { transport, sequence: 0 });
+        let (mut plain, greeting) = AwaitedGreeting { connection, unanswered }.read().await?;
         // Without an account, TLS would protect nothing.
         let has_account = self.login.user.is_some() || self.requires_login();
         let tls = self.call.starttls.as_deref();
@@ -158,6 +160,31 @@ impl MysqlCheck<'_> {
         }
         let is = if is_replica { "it is read-only" } else { "it is not read-only" };
         Err(ProbeError::with_detail(Reason::ProbeWrongRole, is))
+    }
+}
+
+/// A connection before the greeting. If its probe times out, it may be kept for the next one.
+struct AwaitedGreeting<'a> {
+    connection: Option<Connection>,
+    unanswered: Option<&'a UnansweredConnections>,
+}
+
+impl AwaitedGreeting<'_> {
+    async fn read(mut self) -> Result<(Connection, Greeting), ProbeError> {
+        let packet = self.connection.as_mut().ok_or(Reason::ProbeFailed)?.read().await;
+        let connection = self.connection.take().ok_or(Reason::ProbeFailed)?;
+        if let Some(unanswered) = self.unanswered {
+            unanswered.handle_answer();
+        }
+        Ok((connection, parse_greeting(&packet?)?))
+    }
+}
+
+impl Drop for AwaitedGreeting<'_> {
+    fn drop(&mut self) {
+        if let (Some(connection), Some(unanswered)) = (self.connection.take(), self.unanswered) {
+            unanswered.handle_timeout(connection.transport);
+        }
     }
 }
 
