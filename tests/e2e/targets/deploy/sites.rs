@@ -142,3 +142,22 @@ fn probes_request_the_host_of_the_site() {
     run(&proxy, format!("deploy a.test {new}"));
     assert!(has_seen(&new, "a.test"));
 }
+
+#[test]
+fn saving_a_site_with_the_targets_of_its_file_ends_the_deployment() {
+    let state = TempDir::new();
+    let [old, new] = ["old", "new"].map(Origin::start);
+    let config = Config::http().target(&old).top_level(state.expand("state_dir = '{dir}'"));
+    let proxy = start(config.append(site("a.test", format!("targets = ['{old}']"))));
+    run(&proxy, format!("deploy a.test {new}"));
+    let patch = |query: &str, keys: &str| {
+        let response = proxy.admin.change("PATCH", &format!("/api/v1/sites/a.test{query}"), keys);
+        assert_eq!(response.status, 200, "{}", response.text());
+        (response.text().contains("replace the deployed ones"), proxy.admin.pool("a.test").deployed)
+    };
+
+    let targets = format!(r#"{{"targets": ["{old}"]}}"#);
+    assert_eq!(patch("", r#"{"algorithm": "random"}"#), (false, true));
+    assert_eq!(patch("?dry_run=1", &targets), (true, true));
+    assert_eq!(patch("", &targets), (true, false));
+}

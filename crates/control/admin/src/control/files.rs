@@ -33,6 +33,8 @@ pub struct FileEdit {
     pub before: Option<String>,
     /// `None` removes the file.
     pub after: Option<String>,
+    /// The pool whose targets the edit sets. They replace deployed ones even if the file has them already.
+    pub sets_targets_of: Option<String>,
 }
 
 /// What to do with a [`FileEdit`].

@@ -154,7 +154,12 @@ impl AppState {
         if !file.is_public {
             peer.caller.check_private_file(&*self.control).await?;
         }
-        Ok(FileEdit { name: file.name, before: Some(file.text), after: Some(text) })
+        Ok(FileEdit {
+            name: file.name,
+            before: Some(file.text),
+            after: Some(text),
+            sets_targets_of: None,
+        })
     }
 }
 

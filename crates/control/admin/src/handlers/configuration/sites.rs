@@ -122,6 +122,9 @@ pub(crate) async fn patch(
     JsonObject(SiteKeys(keys)): JsonObject<SiteKeys>,
 ) -> ApiResult<FileResponse> {
     let outer = app.outer_keys_of_site(&name);
+    let sets_targets =
+        keys.contains_key("targets") || keys.get("php").is_some_and(Value::is_string);
+    let sets_targets_of = sets_targets.then(|| name.clone());
     let change = move |found: &FoundSite| {
         let mut texts = vec![&*found.file.text];
         texts.extend(found.others.files.iter().map(|file| &*file.text));
@@ -130,7 +133,7 @@ pub(crate) async fn patch(
         let patch = keys.into_iter().collect();
         found.edit(|text| patch_site(text, &found.site.header, &patch, surroundings)).map(Some)
     };
-    let edit = app.site_edit(&name, change).await;
+    let edit = app.site_edit(&name, change).await.map(|edit| FileEdit { sets_targets_of, ..edit });
     let request = FileRequest::new("edit-site", &name, query.dry_run);
     app.change_file(&peer, request, &headers, edit).await
 }
@@ -281,7 +284,12 @@ impl AppState {
         let found = self.find_site(name).await?;
         off_thread(move || {
             let after = change(&found).map_err(|error| not_edited(&found.file.name, &error))?;
-            Ok(FileEdit { name: found.file.name, before: Some(found.file.text), after })
+            Ok(FileEdit {
+                name: found.file.name,
+                before: Some(found.file.text),
+                after,
+                sets_targets_of: None,
+            })
         })
         .await
     }
@@ -328,7 +336,7 @@ impl AppState {
                 let line_end = if after.contains("\r\n") { "\r\n" } else { "\n" };
                 after += &LETS_ENCRYPT_TABLE.replace('\n', line_end);
             }
-            Ok(FileEdit { name, before, after: Some(after) })
+            Ok(FileEdit { name, before, after: Some(after), sets_targets_of: None })
         })
         .await
     }

@@ -6,7 +6,7 @@ use std::sync::{Arc, LazyLock};
 
 use evenkeel_admin::{ApiRejection, BoundPlan, FileEdit, StoredFiles};
 use evenkeel_config::{Config, Hints, certificate_errors, diff};
-use evenkeel_state::Snapshot;
+use evenkeel_state::{DeployedPools, Snapshot, continued_deployments};
 use evenkeel_types::Reason;
 
 use super::{BalancerControl, new_program, program_not_allowed};
@@ -49,6 +49,14 @@ impl BalancerControl {
         let edited = self.load_file_edit(edit).await?;
         let mut plan = plan::dry_run(&self.balancer, &edited.config, &edited.hints).await?;
         plan.warnings.extend(self.unsaved_warning());
+        let continued = continued_deployments(&edited.before.deployed, &edited.config);
+        if let Some(pool) = &edit.sets_targets_of
+            && continued.contains_key(pool.as_str())
+        {
+            plan.changes.push(end_of_deployment(pool));
+            plan.summary
+                .push(format!("Returns {pool} from its deployed servers to those in its file"));
+        }
 
         Ok(BoundPlan { plan, digest: self.digest(&edited).await? })
     }
@@ -112,7 +120,9 @@ impl BalancerControl {
             name: edit.name.clone(),
             before: edit.after.clone(),
             after: edit.before.clone(),
+            sets_targets_of: None,
         };
+        let sets_targets_of = edit.sets_targets_of.clone();
         self.write_file(edit).await?;
 
         let before = self.balancer.registry.snapshot();
@@ -129,11 +139,26 @@ impl BalancerControl {
             }
         };
 
+        let has_ended = sets_targets_of.as_ref().is_some_and(|pool| self.end_deployment(pool));
         let mut plan = self.applied_plan(&before, &changes, &hints).await;
+        if has_ended && let Some(pool) = &sets_targets_of {
+            plan.changes.push(end_of_deployment(pool));
+        }
         let config = Arc::clone(&self.balancer.registry.snapshot().config);
         plan.certificate_errors = certificate_errors(&config, &hints);
         plan.warnings.extend(unsaved_warning);
         Ok(BoundPlan { plan, digest: shown_digest.unwrap_or_default() })
+    }
+
+    /// Returns a pool to its configured targets. Returns whether it had deployed ones.
+    fn end_deployment(&self, pool: &str) -> bool {
+        let registry = &self.balancer.registry;
+        let mut deployed = DeployedPools::clone(&registry.snapshot().deployed);
+        let was_deployed = deployed.remove(pool).is_some();
+        if was_deployed {
+            registry.deployments().replace(deployed);
+        }
+        was_deployed
     }
 
     async fn write_file(&self, edit: FileEdit) -> Result<(), ApiRejection> {
@@ -150,4 +175,8 @@ impl BalancerControl {
     fn main_file(&self) -> Result<PathBuf, ReloadError> {
         self.balancer.file.clone().ok_or(ReloadError::NoFile)
     }
+}
+
+fn end_of_deployment(pool: &str) -> String {
+    format!("pool {pool}: the configured targets replace the deployed ones")
 }
