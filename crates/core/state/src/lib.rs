@@ -117,7 +117,7 @@ pub use pools::expectation::{Expectation, WaitCause};
 pub use pools::identity::{PoolIdentity, follow_pools};
 pub use pools::idle_connections::{IdlePermit, PassedConnection, WaitingProbe};
 pub use pools::pool::{Observation, Pool, PoolAdminState, PoolEdit, PoolLive, TargetReport};
-pub use pools::restart::{CONTAINER_RESTART_TIMEOUT, DOCKER_SOURCE};
+pub use pools::restart::{CONTAINER_RESTART_TIMEOUT, DOCKER_SOURCE, has_containers};
 pub use pools::sites::pools_of_site;
 pub use pools::sleep::{Demand, DemandSignal, OtherNodes, SleepPhase, SleepState};
 pub use pools::target::{StaleAddresses, Target, TargetLive, TargetOrigin, TargetStatus};

@@ -260,6 +260,28 @@ fn dead_container_is_removed_even_if_listing_fails() {
 }
 
 #[test]
+fn while_the_daemon_is_away_a_container_is_used_until_it_fails() {
+    let [mut web, other] = ["web", "other"].map(evenkeel_testkit::Origin::start);
+    let addresses = [web.to_string(), other.to_string()];
+    let containers = [container("web", &addresses[0]), container("other", &addresses[1])];
+    let daemon = Daemon::start(Engine::Docker, &containers);
+    let proxy = daemon.start_proxy(Config::http().pool("algorithm = 'round-robin'"));
+    wait_until("both containers", WAIT_TIMEOUT, || proxy.admin.targets("app").len() == 2);
+
+    daemon.state.lock().unwrap().is_list_failing = true;
+    daemon.change(&containers, "container start");
+    proxy.admin.wait_event("the failure", |event| event.reason == "discovery-failed");
+    web.kill();
+    wait_until("its removal", WAIT_TIMEOUT, || {
+        assert_eq!(evenkeel_testkit::Client::connect(proxy.web()).get("/").origin(), "other");
+        proxy.admin.targets("app").len() == 1
+    });
+
+    daemon.state.lock().unwrap().is_list_failing = false;
+    wait_until("the next listing", WAIT_TIMEOUT, || proxy.admin.targets("app").len() == 2);
+}
+
+#[test]
 fn network_pause_and_rename_events_take_effect() {
     let web = [container("web", "127.0.1.1:80")];
     let detached = [with(&web[0], "/NetworkSettings/Networks", json!({}))];

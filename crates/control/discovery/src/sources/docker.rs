@@ -5,6 +5,7 @@ mod daemon;
 mod networks;
 mod routes;
 mod stopped;
+mod unconfirmed;
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -46,13 +47,12 @@ impl DockerSource {
 
     pub(super) async fn next(&mut self) -> ListingResult {
         // A dead container's address is free at once, so its removal does not wait for a listing.
-        if !self.daemon.wait(|died| self.containers.remove(died)).await {
-            let label = format!("evenkeel.pool={}", self.pool);
-            let listing = self
-                .daemon
-                .list(Some(&label), &[])
-                .await
-                .map_err(|why| format!("Docker: {why}"))?;
+        let mut remove = |died: &[String]| self.containers.remove(died);
+        let label = format!("evenkeel.pool={}", self.pool);
+        if !self.daemon.wait(&mut remove).await
+            && let Some(listing) = self.daemon.list(Some(&label), &[], &self.registry, remove).await
+        {
+            let listing = listing.map_err(|why| format!("Docker: {why}"))?;
             self.containers = listing.reader(self.is_udp_pool()).read(&self.pool, &listing.members);
         }
         Ok(self.containers.list())

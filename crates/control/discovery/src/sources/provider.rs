@@ -76,7 +76,7 @@ impl Provider {
     /// Whether the source delays its own retries after an error. For all other sources, the caller
     /// must do so.
     pub(super) fn has_own_retry_delay(&self) -> bool {
-        !matches!(self, Self::Http(_) | Self::Docker(_) | Self::Consul(_))
+        !matches!(self, Self::Http(_) | Self::Consul(_))
     }
 
     /// Whether the source yields its list again when that has expired. An unlisted target is then

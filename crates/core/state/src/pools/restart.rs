@@ -22,7 +22,8 @@ pub(crate) fn hold_timeout(pool: &Pool) -> Option<Duration> {
         .then(|| CONTAINER_RESTART_TIMEOUT.max(pool.limits.queue_timeout))
 }
 
-pub(crate) fn has_containers(pool: &Pool) -> bool {
+/// Whether the targets of a pool are containers that a daemon lists.
+pub fn has_containers(pool: &Pool) -> bool {
     let source = pool.discover.as_ref().map(|discover| &discover.discovery_source);
     matches!(source, Some(DiscoverySource::Docker(_)))
         || pool.origin.as_ref().is_some_and(|origin| &*origin.source == DOCKER_SOURCE)

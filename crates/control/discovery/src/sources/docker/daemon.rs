@@ -1,5 +1,6 @@
 //! Lists the containers of a daemon, and waits for the events that make a listing outdated.
 
+use std::collections::HashMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
@@ -8,12 +9,14 @@ use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_docker_labels::containers::{self, ContainerReader};
 use evenkeel_http_client::{Error, Response};
 use evenkeel_net::{host_name, is_local};
+use evenkeel_state::Registry;
 use evenkeel_types::percent::encode_component;
 use evenkeel_types::{TargetAddr, decode_text_lossy};
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, timeout_at};
 
 use super::networks;
+use super::unconfirmed::remove_unreachable;
 use crate::sources::listing::json_list;
 use crate::sources::remote_service::{FetchError, RemoteService};
 
@@ -22,6 +25,7 @@ const DEBOUNCE_DELAY: Duration = Duration::from_millis(100);
 /// Docker sends network events before it updates its list, so the list is read again this long
 /// after an event.
 const RECHECK_DELAY: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long to trust that no event was missed.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 /// A longer event is not parsed, but still causes a new listing.
@@ -50,6 +54,9 @@ pub(super) struct Daemon {
     due: Instant,
     /// Whether an event has arrived since the last listing.
     has_event: bool,
+    /// The ID of each container of the last listing, by its name.
+    ids: HashMap<String, String>,
+    has_failed: bool,
 }
 
 /// Entries of `/containers/json`.
@@ -77,7 +84,15 @@ impl Daemon {
             TargetAddr::Name { host, .. } => host.to_string(),
             TargetAddr::Unix(_) | TargetAddr::Agent(_) => Ipv4Addr::LOCALHOST.to_string(),
         };
-        Self { service, host, events: None, due: Instant::now(), has_event: false }
+        Self {
+            service,
+            host,
+            events: None,
+            due: Instant::now(),
+            has_event: false,
+            ids: HashMap::new(),
+            has_failed: false,
+        }
     }
 
     /// Reads events until a listing is due, and passes the IDs of dead containers to `remove`.
@@ -103,14 +118,37 @@ impl Daemon {
     }
 
     /// Lists the running containers with this `KEY=VALUE` label, or all, and the stopped ones that have one
-    /// of `of_stopped`.
+    /// of `of_stopped`. After a failure, it waits a moment first.
+    ///
+    /// While no events arrive, the IDs of the containers that cannot be reached are passed to `remove`.
+    /// Returns `None` earlier if that returns true.
     pub(super) async fn list(
         &mut self,
         label: Option<&str>,
         of_stopped: &[&str],
-    ) -> Result<Listing, FetchError> {
-        let listing = self.fetch(label, of_stopped).await;
-        if listing.is_err() {
+        registry: &Registry,
+        remove: impl FnMut(&[String]) -> bool,
+    ) -> Option<Result<Listing, FetchError>> {
+        let is_unconfirmed = self.events.is_none();
+        let ids = if is_unconfirmed { self.ids.clone() } else { HashMap::new() };
+        let fetch = async {
+            if self.has_failed {
+                tokio::time::sleep(RETRY_DELAY).await;
+            }
+            self.fetch(label, of_stopped).await
+        };
+        let listing = tokio::select! {
+            listing = fetch => Some(listing),
+            () = remove_unreachable(registry, &ids, remove), if is_unconfirmed => None,
+        };
+
+        self.has_failed = matches!(listing, Some(Err(_)));
+        if let Some(Ok(Listing { members, .. })) = &listing {
+            let entry = |one: &Json| {
+                Some((containers::name(one).to_owned(), one["Id"].as_str()?.to_owned()))
+            };
+            self.ids = members.iter().filter_map(entry).collect();
+        } else {
             self.events = None;
         }
         listing

@@ -1,22 +1,19 @@
 //! Follows `[docker]`, and produces a contribution whenever its containers change.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use evenkeel_config::Config;
 use evenkeel_config::contribution::Contribution;
 use evenkeel_docker_labels::{sleep_labels, translate};
 use evenkeel_state::Registry;
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep_until};
 
 use super::daemon::{Daemon, Listing};
 use super::stopped::StoppedContainers;
 use crate::sources::remote_service::{NameResolver, RemoteService};
 
-const RETRY_DELAY: Duration = Duration::from_millis(500);
-
 /// The routes and pools that the labels of containers describe. While the daemon cannot be reached,
-/// they stay as they are.
+/// they stay as they are, except for containers that fail.
 pub struct DockerRoutes {
     registry: Arc<Registry>,
     /// The configuration that `last` was made for.
@@ -112,21 +109,22 @@ impl DockerRoutes {
 
     async fn update_listing(&mut self) {
         while let Some(daemon) = &mut self.daemon {
-            let remove = |died: &[String]| {
+            let mut remove = |died: &[String]| {
                 let Some(Listing { members, .. }) = &mut self.listing else { return false };
                 let before = members.len();
                 members.retain(|container| !died.iter().any(|id| container["Id"] == *id));
                 members.len() < before
             };
-            if daemon.wait(remove).await {
+            if daemon.wait(&mut remove).await {
                 return;
             }
             let docker = self.config.as_ref().and_then(|config| config.docker.as_deref());
-            match daemon.list(None, docker.map_or(&[], sleep_labels)).await {
-                Ok(listing) => return self.listing = Some(listing),
-                Err(why) => self.report(vec![format!("containers cannot be listed: {why}")]),
+            let labels = docker.map_or(&[][..], sleep_labels);
+            match daemon.list(None, labels, &self.registry, remove).await {
+                None => return,
+                Some(Ok(listing)) => return self.listing = Some(listing),
+                Some(Err(why)) => self.report(vec![format!("containers cannot be listed: {why}")]),
             }
-            sleep(RETRY_DELAY).await;
         }
         std::future::pending::<()>().await;
     }
