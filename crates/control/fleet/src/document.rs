@@ -89,6 +89,19 @@ impl Document {
         own.is_none_or(|own| own.id != self.id && !own.is_newer_than(Some(self)))
     }
 
+    /// Lets the states of pools follow them from the `old` configuration into the `new` one.
+    pub(crate) fn rename_pools(&mut self, old: &Config, new: &Config) {
+        let pools = old.pools.iter().map(|pool| &pool.name);
+        let pools = pools.filter(|name| self.pools.contains_key(name.as_str()));
+        let names = evenkeel_state::follow_pools(old, new, pools);
+
+        for (name, state) in std::mem::take(&mut self.pools) {
+            if let Some(Some(new_name)) = names.get(name.as_str()) {
+                self.pools.insert(new_name.to_string(), state);
+            }
+        }
+    }
+
     /// Sets the shared configuration, which loads as `loaded`, and drops what does not apply to it.
     pub(crate) fn set_config(&mut self, text: String, loaded: &Config) {
         self.config = text;
@@ -230,6 +243,22 @@ mod tests {
         for stored in [&lost, &after_restore, &of_other_fleet] {
             assert!(!lost.is_newer_than(Some(stored)), "{}", stored.id);
         }
+    }
+
+    #[test]
+    fn the_state_of_a_pool_follows_its_new_name() {
+        let [old, new] = ["app", "shop"].map(|pool| {
+            let text = format!(
+                "listener.a = {{ bind = ':1', protocol = 'tcp', pool = '{pool}' }}
+                pool.{pool}.targets = ['10.0.0.1:1']"
+            );
+            load(&text, "", &EmptySource).unwrap()
+        });
+        let mut document = document();
+        let state = document.pools["app"].clone();
+
+        document.rename_pools(&old, &new);
+        assert_eq!(document.pools, BTreeMap::from([("shop".to_owned(), state)]));
     }
 
     #[test]

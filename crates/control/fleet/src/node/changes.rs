@@ -303,6 +303,16 @@ impl Node {
         found.ok_or_else(|| ApiRejection::new(Reason::NotFound, message).at("steps"))
     }
 
+    /// Lets the orders in a draft follow the pools that have other names in `new`. They keep their names if
+    /// this node cannot load the previous configuration.
+    pub(super) async fn rename_pools(&self, draft: &mut Draft, new: &Config) {
+        if !draft.next.pools.is_empty()
+            && let Ok((old, _)) = self.host.load(Some(&draft.base.config)).await
+        {
+            draft.next.rename_pools(&old, new);
+        }
+    }
+
     /// It has no trial: the configuration has served before, and the present one may be failing.
     pub(super) async fn roll_back(
         &self,
@@ -314,6 +324,7 @@ impl Node {
         let earlier = self.earlier(&draft.base, steps).await?;
 
         let (config, hints) = self.host.load(Some(&earlier.config)).await?;
+        self.rename_pools(&mut draft, &config).await;
         draft.next.set_config(earlier.config, &config);
         let continued = draft.next.deployments.clone();
         draft.next.add_deployments(&earlier.deployments, &config);

@@ -212,7 +212,9 @@ impl Node {
             let mut draft = self.draft(proposal.id.clone()).await?;
             check_storable(proposal, &draft.read)?;
 
-            draft.set_config(text.clone(), &self.registry.snapshot().base, &proposal.changes);
+            let snapshot = self.registry.snapshot();
+            self.rename_pools(&mut draft, &snapshot.base).await;
+            draft.set_config(text.clone(), &snapshot.base, &proposal.changes);
             if draft.base.revision == 0 {
                 draft.next.deployments = self.earlier_deployments(&self.registry.snapshot().base);
             }
