@@ -2,20 +2,20 @@
 //! [`Exchange::deliver`].
 
 use std::future::poll_fn;
+use std::task::{Context, Poll};
 
 use evenkeel_http1::{Framing, Method, Version};
 use evenkeel_net::rt::Instant;
 use evenkeel_net::{Direction, Stream};
-use evenkeel_state::AttemptClient;
+use evenkeel_state::{AttemptClient, ListenerView};
 use evenkeel_types::Reason;
 
 use super::{ConnectionNext, Exchange};
 use crate::body::endpoints::Message;
 use crate::body::transfer::Transfer;
-use crate::filters::{
-    Phase, ResponseWatch, WatchedResponse, challenge_page, error_page, login_page, throttle,
-};
+use crate::filters::{Phase, ResponseWatch, challenge_page, error_page, login_page, throttle};
 use crate::message::grpc::{error_trailers, is_server_error, status_from_trailers};
+use crate::message::request::Request;
 use crate::message::response::{Response, UNSENT_HEADER};
 use crate::message::target::{BYPASS_DETAIL, REWRITE_DETAIL};
 use crate::sources::delivery::{Delivery, DeliveryError, ResponseBody};
@@ -101,38 +101,34 @@ impl Exchange<'_> {
             has_length: matches!(response.framing, Framing::Length(_)),
             is_grpc: self.request.grpc.is_some(),
         };
-        let mut watch = ResponseWatch::default();
+        let mut watch = ResponseWatch::new(admitted, begun);
         let delivered = poll_fn(|cx| {
             let polled = delivery.poll(cx);
-            if polled.is_pending() {
-                let client = &delivery.client.transport;
-                admitted.count_bytes(client.received(), client.sent());
-                self.stats.note_long_response();
-
-                let state = &self.request.filter_state;
-                if !delivery.has_length && ResponseWatch::applies(state) {
-                    let route = self.request.route_match.route(self.view);
-                    let watched =
-                        WatchedResponse { admitted, route, state, head: message.head, begun };
-                    return watch
-                        .poll(cx, &watched)
-                        .map(|reason| Err(DeliveryError::Client(reason)));
-                }
+            if polled.is_ready() {
+                return polled;
             }
-            polled
+            let client = &delivery.client.transport;
+            admitted.count_bytes(client.received(), client.sent());
+            self.stats.note_long_response();
+            poll_access(cx, &mut watch, &delivery, self.request, self.view)
         });
         let delivered = delivered.await;
         self.ended = Instant::now();
         if let Some(time) = delivery.clock.client_time(self.ended) {
             self.stats.client_download = time;
         }
-        if download.throttle.is_some() {
-            let of_upload = source.upload().map(Transfer::throttled).unwrap_or_default();
-            self.stats.throttled += download.throttled() + of_upload;
-        }
+        self.note_throttling(source, &download);
         match delivered {
             Ok(()) => self.finish(response, source, &download),
             Err(error) => Box::pin(self.abort(error, response, source, &mut download)).await,
+        }
+    }
+
+    #[inline]
+    fn note_throttling(&mut self, source: &ResponseBody<'_>, download: &Transfer) {
+        if download.throttle.is_some() {
+            let of_upload = source.upload().map(Transfer::throttled).unwrap_or_default();
+            self.stats.throttled += download.throttled() + of_upload;
         }
     }
 
@@ -325,4 +321,22 @@ impl Exchange<'_> {
     pub(super) fn error_format(&self) -> ErrorFormat {
         ErrorFormat::of(self.request.route_match, self.view)
     }
+}
+
+/// Fails a waiting response of unknown length once its user has lost access.
+#[inline]
+fn poll_access(
+    cx: &mut Context<'_>,
+    watch: &mut ResponseWatch<'_>,
+    delivery: &Delivery<'_, '_>,
+    request: &Request,
+    view: &ListenerView,
+) -> Poll<Result<(), DeliveryError>> {
+    let state = &request.filter_state;
+    if delivery.has_length || !ResponseWatch::applies(state) {
+        return Poll::Pending;
+    }
+
+    let lost = watch.poll(cx, request.route_match.route(view), state, delivery.response.head);
+    lost.map(|reason| Err(DeliveryError::Client(reason)))
 }

@@ -42,16 +42,10 @@ pub(crate) struct SessionWatch {
 
 /// The watch of a response without a known length. Most such responses end at once, so only an event
 /// stream or a response that lasts gets the allocations of a [`SessionWatch`].
-#[derive(Default)]
-pub(crate) struct ResponseWatch<'a>(Option<Pin<Box<dyn Future<Output = Reason> + 'a>>>);
-
-/// What a [`ResponseWatch`] needs of its exchange.
-pub(crate) struct WatchedResponse<'a, 'r> {
-    pub(crate) admitted: &'a AdmittedConnection,
-    pub(crate) route: Option<&'r Route>,
-    pub(crate) state: &'r FilterState,
-    pub(crate) head: &'r Head,
-    pub(crate) begun: Instant,
+pub(crate) struct ResponseWatch<'a> {
+    admitted: &'a AdmittedConnection,
+    begun: Instant,
+    ended: Option<Pin<Box<dyn Future<Output = Reason> + 'a>>>,
 }
 
 enum Guard {
@@ -200,6 +194,12 @@ impl SessionWatch {
 }
 
 impl<'a> ResponseWatch<'a> {
+    /// `begun` is when the head of the response became available.
+    #[inline]
+    pub(crate) fn new(admitted: &'a AdmittedConnection, begun: Instant) -> Self {
+        Self { admitted, begun, ended: None }
+    }
+
     /// Whether a login or `basic_auth` has admitted the request.
     #[inline]
     pub(crate) fn applies(state: &FilterState) -> bool {
@@ -210,23 +210,22 @@ impl<'a> ResponseWatch<'a> {
     pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        response: &WatchedResponse<'a, '_>,
+        route: Option<&Route>,
+        state: &FilterState,
+        head: &Head,
     ) -> Poll<Reason> {
-        if self.0.is_none()
-            && response.is_lasting()
-            && let Some(watch) = SessionWatch::of(response.route, response.state)
+        if self.ended.is_none()
+            && self.is_lasting(head)
+            && let Some(watch) = SessionWatch::of(route, state)
         {
-            let admitted = response.admitted;
-            self.0 = Some(Box::pin(async move { watch.ended(admitted).await }));
+            let admitted = self.admitted;
+            self.ended = Some(Box::pin(async move { watch.ended(admitted).await }));
         }
-        self.0.as_mut().map_or(Poll::Pending, |ended| ended.as_mut().poll(cx))
+        self.ended.as_mut().map_or(Poll::Pending, |ended| ended.as_mut().poll(cx))
     }
-}
 
-impl WatchedResponse<'_, '_> {
-    fn is_lasting(&self) -> bool {
-        self.head.get_all("content-type").any(is_stream_type)
-            || self.begun.elapsed() >= POLL_INTERVAL
+    fn is_lasting(&self, head: &Head) -> bool {
+        head.get_all("content-type").any(is_stream_type) || self.begun.elapsed() >= POLL_INTERVAL
     }
 }
 
