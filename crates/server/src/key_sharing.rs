@@ -5,7 +5,7 @@
 //! change, because the service may be able to write its own configuration.
 
 use std::collections::BTreeMap;
-use std::fs::{self, Metadata, OpenOptions, Permissions};
+use std::fs::{self, OpenOptions, Permissions};
 use std::io;
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use std::time::Duration;
 use evenkeel_telemetry::humanize::cause;
 use evenkeel_types::decode_text_lossy;
 
-use crate::config::file_watcher::watched_paths;
+use crate::config::safe_path::unsafe_folder;
 use crate::process::systemd::ServiceManager;
 use crate::service::{MissingPermission, Service, UNIT};
 
@@ -22,8 +22,6 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A `directory` of certificates has them in these files, and in those of its subfolders.
 const EXTENSIONS: [&str; 4] = ["pem", "crt", "key", "ocsp"];
 const FOLDER_DEPTH: usize = 2;
-const WRITE_FOR_GROUP: u32 = 0o020;
-const WRITE_FOR_OTHERS: u32 = 0o002;
 
 /// Follows the listed keys and certificates of the installed service.
 #[derive(Debug)]
@@ -96,11 +94,8 @@ impl KeySharing {
     /// Changes only what belongs to the file's owner, and only if no third user can redirect the path.
     fn share(&self, path: &Path, steps: &[MissingPermission]) -> Result<(), SharingError> {
         let owner = path.metadata()?.uid();
-        for folder in watched_paths([path]).into_keys() {
-            let metadata = folder.symlink_metadata()?;
-            if metadata.is_dir() && !is_controlled_by(owner, &metadata) {
-                return Err(SharingError::UnsafeFolder(folder));
-            }
+        if let Some(folder) = unsafe_folder(path, owner)? {
+            return Err(SharingError::UnsafeFolder(folder));
         }
 
         for step in steps {
@@ -157,10 +152,4 @@ fn version_of(path: &Path) -> Version {
         let metadata = path?.metadata().ok()?;
         Some((metadata.ino(), metadata.ctime(), metadata.ctime_nsec()))
     })
-}
-
-/// Whether only root and `owner` can change the entries of a folder.
-fn is_controlled_by(owner: u32, folder: &Metadata) -> bool {
-    let of_group = if folder.gid() == 0 { 0 } else { WRITE_FOR_GROUP };
-    [0, owner].contains(&folder.uid()) && folder.mode() & (of_group | WRITE_FOR_OTHERS) == 0
 }

@@ -61,8 +61,8 @@ pub use config::reload_error::ReloadError;
 pub use config::save::fleet_init::{FleetInit, FleetInitError};
 pub use doctor::{
     FirewallTrial, MissingRequirement, advice_for_congestion, advice_for_targets, doctor,
-    doctor_of_issuers, doctor_of_keys, doctor_of_reload, doctor_of_service, is_unreadable_for,
-    needs_doctor, try_address_lists, try_dns_providers, try_firewalls, try_login_providers,
+    doctor_of_issuers, doctor_of_keys, doctor_of_reload, doctor_of_service, needs_doctor,
+    try_address_lists, try_dns_providers, try_firewalls, try_login_providers,
 };
 pub use evenkeel_acme::{import_certificate, local_root, stored_local_roots};
 pub use evenkeel_config::{Change, Config, Problems};

@@ -1,11 +1,14 @@
 //! `[privileges]`, as the kernel reports them.
 
-use std::fs;
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::{DirBuilderExt, symlink};
 
 use evenkeel_testkit::{
-    Config, Evenkeel, Launcher, Netns, TempDir, WAIT_TIMEOUT, need, skip, wait_until,
+    Config, Evenkeel, Launcher, Netns, TempDir, TestCa, TlsClient, WAIT_TIMEOUT, need, skip,
+    wait_until,
 };
 
+use crate::acme::helpers::visit_at;
 use crate::pair::helpers::{is_privileged, status, upgrade};
 use crate::support::{binary, launch};
 
@@ -111,6 +114,65 @@ fn a_virtual_router_keeps_its_capabilities_and_its_programs_get_none() {
     wait_until("the hook of the new process", WAIT_TIMEOUT, || reported().lines().count() == 2);
     assert_eq!(reported(), "active 1 CapPrm: 0000000000000000\n".repeat(2));
     assert_confined(next.pid, 1 << 12 | 1 << 13);
+}
+
+#[test]
+fn keys_that_only_root_reads_are_renewed_and_no_other_file_is_opened() {
+    if !is_privileged() {
+        skip!("only root has privileges to drop");
+    }
+
+    for key in
+        ["{ cert = '{dir}/live/a.pem', key = '{dir}/live/a.key' }", "{ directory = '{dir}/live' }"]
+    {
+        // As with certbot, links in one private folder lead to the newest files in another.
+        let dir = TempDir::new();
+        let [live, archive] = ["live", "archive"].map(|name| dir.path().join(name));
+        for folder in [&live, &archive] {
+            DirBuilder::new().mode(0o700).create(folder).unwrap();
+        }
+        let renew = |name: &str| {
+            let authority = TestCa::new(name);
+            authority.issue(&["a.example"]).write_separately(&archive, name);
+            for kind in ["pem", "key"] {
+                let link = live.join(format!("a.{kind}"));
+                let _ = fs::remove_file(&link);
+                symlink(format!("../archive/{name}.{kind}"), link).unwrap();
+            }
+            TlsClient::trusting(&authority)
+        };
+        let config = |key: &str| {
+            Config::http()
+                .listener(dir.expand(&format!("tls.certificates = {key}")))
+                .route("path = '/**'", "respond.status = 200")
+                .append("[privileges]\nuser = '4711'\ngroup = '4711'")
+        };
+
+        let first = renew("first");
+        let program = dir.path().join("evenkeel");
+        fs::hard_link(binary(), &program)
+            .or_else(|_| fs::copy(binary(), &program).map(drop))
+            .unwrap();
+        let with_own_folder = ["sh", "-c", "chown -R 4711 . && exec \"$@\"", "sh"];
+        let proxy = Launcher::new(&program, config(key)).wrap(&with_own_folder).start();
+        visit_at(proxy.web(), &first, "a.example").unwrap();
+
+        let second = renew("second");
+        proxy.reload(config(key));
+        visit_at(proxy.web(), &second, "a.example").unwrap();
+
+        let _old = upgrade(&proxy);
+        let _new = upgrade(&proxy);
+        let third = renew("third");
+        proxy.reload(config(key));
+        visit_at(proxy.web(), &third, "a.example").unwrap();
+
+        proxy.write_config(config(
+            "{ cert = '{dir}/archive/first.pem', key = '{dir}/archive/first.key' }",
+        ));
+        let response = proxy.admin.request("POST", "/api/v1/reload", "");
+        assert!(response.text().contains("ermission denied"), "{}", response.text());
+    }
 }
 
 #[test]

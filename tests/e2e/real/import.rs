@@ -301,7 +301,7 @@ fn a_proof_needs_further_loopback_addresses_only_for_rules_about_clients() {
 }
 
 #[test]
-fn a_certificate_that_the_user_cannot_reload_needs_a_decision() {
+fn a_certificate_that_only_root_can_read_needs_no_decision() {
     let dir = TempDir::new();
     let certificate = dir.path().join("site.pem");
     TestCa::new("import").issue(&["example.com"]).write(&certificate);
@@ -316,11 +316,11 @@ fn a_certificate_that_the_user_cannot_reload_needs_a_decision() {
         ("nginx", nginx.to_owned()),
     ] {
         let original = dir.write("original", &text);
-        for (mode, code, words) in [(0o600, 1, "site.pem, so a renewal"), (0o644, 0, "is valid")] {
+        for mode in [0o600, 0o644] {
             fs::set_permissions(&certificate, fs::Permissions::from_mode(mode)).unwrap();
 
             let imported = ImportResult::new(&[program, original.to_str().unwrap()]);
-            imported.assert(code, words);
+            imported.assert(0, "is valid");
             assert!(!imported.toml.contains("chroot"), "{}", imported.toml);
         }
     }

@@ -176,9 +176,9 @@ pub(crate) type WatchedPaths = BTreeMap<PathBuf, WatchedPath>;
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct WatchedPath {
     /// Names that lead to what is watched.
-    names: BTreeSet<OsString>,
+    pub(super) names: BTreeSet<OsString>,
     /// Every change there concerns us.
-    all: bool,
+    pub(super) all: bool,
     /// Changes are expected there, so a failure to watch it is reported.
     is_required: bool,
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod edited;
 mod read;
+pub(crate) mod root_helper;
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -623,13 +624,12 @@ impl Source for FileSource {
         let path = self.folder.join(path);
         // Record the path first, so that an inaccessible file is watched too.
         self.included.borrow_mut().certificates.push(path.clone());
-        let is_there = path.try_exists().map_err(|error| self.record(error))?;
-        if !is_there {
-            return Ok(None);
-        }
-
-        let content =
-            read_bytes(&path, MAX_CERTIFICATE_BYTES).map_err(|error| self.record(error))?;
+        let content = match read_bytes(&path, MAX_CERTIFICATE_BYTES) {
+            Err(ReadError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(None);
+            }
+            result => result.map_err(|error| self.record(error))?,
+        };
         hide_if_secret(&path, &content);
         Ok(Some(content))
     }
@@ -649,10 +649,11 @@ impl FileSource {
     /// and programs that write before renaming use them.
     fn list(&self, folder: &Path, within: &str, names: &mut Vec<String>) -> Result<(), String> {
         self.included.borrow_mut().certificates.push(folder.to_owned());
-        for entry in std::fs::read_dir(folder).map_err(|error| self.record(error))? {
-            let name = entry.map_err(|error| cause(&error))?.file_name();
-            let Some(name) = name.to_str().filter(|name| !name.starts_with('.')) else { continue };
-            if !folder.join(name).is_dir() {
+        for entry in root_helper::entries(folder).map_err(|error| self.record(error))? {
+            let Some(name) = entry.name.to_str().filter(|name| !name.starts_with('.')) else {
+                continue;
+            };
+            if !entry.is_folder {
                 names.push(format!("{within}{name}"));
             } else if within.is_empty() {
                 self.list(&folder.join(name), &format!("{name}/"), names)?;

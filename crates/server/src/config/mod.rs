@@ -17,6 +17,7 @@ pub(crate) mod relative_paths;
 pub(crate) mod reload_error;
 pub(crate) mod revisions;
 pub(crate) mod rollback;
+pub(crate) mod safe_path;
 pub(crate) mod save;
 pub(crate) mod served_files;
 pub(crate) mod warnings;

@@ -38,7 +38,7 @@ pub use self::firewalls::{FirewallTrial, try_firewalls};
 pub use self::keys::doctor_of_keys;
 pub use self::lists::try_address_lists;
 pub use self::login::try_login_providers;
-pub use self::paths::{doctor_of_service, is_unreadable_for};
+pub use self::paths::doctor_of_service;
 pub use self::reload::doctor_of_reload;
 use self::system::{LocalSystem, System};
 use crate::balancer::Balancer;

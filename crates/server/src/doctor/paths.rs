@@ -11,12 +11,6 @@ use crate::config::loader::included_by;
 use crate::config::relative_paths;
 use crate::service::{Access, Denial, Service, UNIT};
 
-/// Returns true if the modes of files keep a user from reading an absolute path.
-pub fn is_unreadable_for(user: &str, group: Option<&str>, path: &Path) -> bool {
-    let unit = format!("User={user}\nGroup={}", group.unwrap_or_default());
-    Service::of_text(&unit).denial(path, Access::Read).is_some()
-}
-
 /// What the service cannot open; nothing unless `file` is its configuration.
 pub fn doctor_of_service(config: &Config, file: &Path) -> Vec<MissingRequirement> {
     let Some(service) = Service::of_file(file) else { return Vec::new() };

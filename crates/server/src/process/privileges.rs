@@ -30,11 +30,16 @@ pub(crate) fn inherited_fingerprint() -> Option<String> {
         .filter(|_| std::env::var_os(crate::upgrade::protocol::UPGRADE_ENV_VAR).is_some())
 }
 
-/// Drops privileges as configured. The process must have no other threads yet.
+/// Drops privileges as configured. The process must have no other threads yet. `before_leaving_root`
+/// gets the next user, unless that stays root.
 ///
 /// # Errors
 /// What is impossible, and what to do.
-pub(crate) fn confine(config: &Config, file: Option<&Path>) -> Result<(), String> {
+pub(crate) fn confine(
+    config: &Config,
+    file: Option<&Path>,
+    before_leaving_root: impl FnOnce(u32) -> io::Result<()>,
+) -> Result<(), String> {
     let inherited = inherited_fingerprint();
     if inherited.is_some() && inherited != config.privileges.as_ref().map(fingerprint) {
         return Err(
@@ -60,6 +65,13 @@ pub(crate) fn confine(config: &Config, file: Option<&Path>) -> Result<(), String
         })?;
     }
     let storage = user.and_then(|user| super::state_dir::prepare_for(user, config, file));
+    if let Some(user @ 1..) = user
+        && process::is_root()
+    {
+        before_leaving_root(user).map_err(|error| {
+            format!("privileges.user: cannot start the process that reads keys: {}", cause(&error))
+        })?;
+    }
     process::drop_privileges(user, group, &keep).map_err(|error| {
         format!(
             "privileges: cannot change the user or group: {}; start as root, or as that user",

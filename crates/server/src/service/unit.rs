@@ -81,6 +81,7 @@ impl Service {
         Some(self.words("ExecStart").first()?.trim_matches(['"', '@', '-', ':']))
     }
 
+    #[cfg(test)]
     pub(crate) fn of_text(text: &str) -> Self {
         Self { text: text.to_owned(), folder: PathBuf::new() }
     }

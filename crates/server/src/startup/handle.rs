@@ -12,7 +12,7 @@ use evenkeel_types::{BindAddr, ListenerName};
 use tokio::sync::oneshot;
 
 use crate::config::contributions::ContributionSource;
-use crate::config::loader::load_file;
+use crate::config::loader::{included_by, load_file, root_helper};
 use crate::config::reload_error::ReloadError;
 use crate::process::shutdown::ShutdownOutcome;
 use crate::startup::error::StartError;
@@ -29,13 +29,18 @@ use crate::{process::privileges, startup::serve};
 pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, StartError> {
     std::sync::LazyLock::force(&program::PROGRAM);
     std::sync::LazyLock::force(&supervisor::MUST_STAY);
+    root_helper::take_over();
     if options.takes_over {
         let warnings = early::peek(|old| restart_keys::keep_in_force(&mut config, old));
         options.hints.extend(warnings.unwrap_or_default());
     }
     let report = |error: &StartError| early::report_failure(&error.to_string());
+    let start_helper = |user| {
+        let named = options.file.as_deref().map(included_by).unwrap_or_default();
+        root_helper::start(named.certificates.into_iter().chain(named.others), user)
+    };
     crate::process::platform::check(&config)
-        .and_then(|()| privileges::confine(&config, options.file.as_deref()))
+        .and_then(|()| privileges::confine(&config, options.file.as_deref(), start_helper))
         .map_err(StartError::Privileges)
         .inspect_err(report)?;
     // After an upgrade, the file has just been loaded with these privileges.

@@ -22,6 +22,7 @@ use tokio::sync::oneshot;
 use tracing::error;
 
 use crate::balancer::Balancer;
+use crate::config::loader::root_helper;
 use crate::lifecycle::Lifecycle;
 use crate::upgrade::failure::UpgradeError;
 use crate::upgrade::program::{PROGRAM, PROGRAM_ENV_VAR};
@@ -186,6 +187,7 @@ fn command(program: &Path, registry: &Registry) -> io::Result<Command> {
     // From now on, systemd's watchdog is meant for the new process.
     command.env_remove("WATCHDOG_PID");
     privileges::pass_on(&registry.snapshot().config, &mut command)?;
+    root_helper::pass_on(&mut command)?;
     if *supervisor::MUST_STAY {
         command.process_group(0).env(supervisor::SUPERVISED_ENV_VAR, "1");
     }

@@ -270,7 +270,6 @@ impl SourceConfig<'_> {
         draft.add_defaults_of(self.dialect.program());
         draft.keep_url_headers(self.dialect.program());
         validation::make_valid(&mut draft, self.name)?;
-        process::check_certificate_access(&draft, self.source);
         Ok(draft)
     }
 }

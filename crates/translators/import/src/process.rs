@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use crate::draft::{DraftConfig, NameLookup};
-use crate::statement::{Line, Source, Status};
+use crate::statement::{Line, Status};
 use crate::values::list;
 
 /// In a container, the system asks Docker's name server too.
@@ -46,24 +46,8 @@ pub(crate) fn identity(draft: &mut DraftConfig, key: &'static str, name: &str, l
     draft.top.set(key, name, line);
     line.note(
         Status::Changed,
-        "no process stays root, so reloads read all files as this user; remove `privileges` if the service manager sets the user",
+        "reloads read the configuration as this user; remove `privileges` if the service manager sets the user",
     );
-}
-
-/// Notes the certificates that `user` cannot read. The originals keep a process with root's rights
-/// for reloads, and we do not.
-pub(crate) fn check_certificate_access(draft: &DraftConfig, source: &dyn Source) {
-    let key = key!("privileges.user");
-    let Some((user, line)) = draft.top.string(key).zip(draft.top.line(key)) else { return };
-    let group = draft.top.string(key!("privileges.group"));
-
-    for path in certificate_paths(draft) {
-        let names = source.names_in(path).unwrap_or_default();
-        let mut files = names.iter().map(|name| format!("{path}/{name}")).chain([path.to_owned()]);
-        if let Some(file) = files.find(|file| source.is_unreadable_for(user, group, file)) {
-            line.note(Status::Required, &format!("{user} cannot read {file}, so a renewal would never be loaded; give this user access"));
-        }
-    }
 }
 
 /// The files and folders with the certificates, keys and revocation lists of listeners and pools.

@@ -55,10 +55,6 @@ pub trait Source {
     ) -> Result<Vec<String>, Box<dyn std::error::Error>> {
         Ok(Vec::new())
     }
-    /// Whether the file exists, and this user may not read it.
-    fn is_unreadable_for(&self, _user: &str, _group: Option<&str>, _path: &str) -> bool {
-        false
-    }
     /// The hosts of the certificate with these files; none if they cannot be read.
     fn certificate_names(&self, _chain: &str, _key: &str) -> Vec<String> {
         Vec::new()

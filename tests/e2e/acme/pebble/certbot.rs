@@ -14,7 +14,7 @@ const HOST: &str = "example.com";
 
 #[test]
 #[ignore = "needs dig"]
-fn a_reload_fails_until_automatic_certificates_replace_the_files() {
+fn automatic_certificates_replace_the_files_without_a_failed_handshake() {
     if !is_privileged() {
         skip!("only root has privileges to drop");
     }
@@ -37,8 +37,7 @@ fn a_reload_fails_until_automatic_certificates_replace_the_files() {
         let run = |args: &[&str]| run_in(proxy.dir(), &[args, &["--api", &admin]].concat());
 
         let (is_ok, printed) = run(&["reload"]);
-        assert!(!is_ok && printed.contains("old.pem cannot be read"), "{printed}");
-        assert!(printed.contains("give that user access"), "{printed}");
+        assert!(is_ok, "{printed}");
         visit(&proxy, &TlsClient::trusting(&authority), HOST).unwrap();
 
         let (is_ok, printed) = run(&["certificate", "renew", HOST]);

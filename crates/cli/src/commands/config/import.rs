@@ -215,11 +215,6 @@ impl Source for Folder {
         Ok(hidden_files::list(&self.0.join(folder), is_skipped)?)
     }
 
-    fn is_unreadable_for(&self, user: &str, group: Option<&str>, path: &str) -> bool {
-        let path = self.0.join(path);
-        path.exists() && evenkeel_server::is_unreadable_for(user, group, &path)
-    }
-
     fn certificate_names(&self, chain: &str, key: &str) -> Vec<String> {
         let read = |path: &str| {
             let file = self.files(path).ok().and_then(|mut found| found.pop());

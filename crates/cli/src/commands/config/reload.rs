@@ -30,8 +30,8 @@ fn unused_files(errors: &[String], faults: Option<FileFaults>) -> CliError {
 
     if faults.is_some_and(|faults| faults.permission_denied) {
         output::eprint(
-            "hint: a reload reads files as the balancer's user, also with [privileges]; give that \
-             user access, or use `tls.automatic`\n",
+            "hint: a reload reads files as the balancer's user; give that user access. With \
+             [privileges], a restart as root is enough\n",
         );
     }
 

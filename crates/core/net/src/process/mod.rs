@@ -3,16 +3,18 @@
 #![allow(unsafe_code)]
 
 mod children;
+mod helper;
 mod socket_owner;
 mod users;
 
-use std::os::fd::{FromRawFd, OwnedFd};
+use std::os::fd::OwnedFd;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 pub use children::{
     DetachableChild, EndedChild, has_children_in, reap_any, reap_orphan, signal_group,
     signal_process,
 };
+pub use helper::{fork_helper, pass_socket, take_passed_socket};
 pub use socket_owner::{SocketOwner, has_socket, tcp_socket_owner};
 pub use users::{find_group, find_home, find_user, is_in_group};
 
@@ -42,12 +44,8 @@ pub fn take_activated_sockets() -> Vec<OwnedFd> {
     if number("LISTEN_PID") != Some(std::process::id()) || IS_TAKEN.swap(true, Relaxed) {
         return Vec::new();
     }
-    // SAFETY: `fcntl` touches no memory. Whatever this process opens has FD_CLOEXEC, so a
-    // descriptor without it was inherited, and the variables say that it is ours. It is taken once.
-    let own = |fd| unsafe {
-        let is_passed = libc::fcntl(fd, libc::F_GETFD) == 0
-            && libc::fcntl(fd, libc::F_SETFD, libc::FD_CLOEXEC) == 0;
-        is_passed.then(|| OwnedFd::from_raw_fd(fd))
-    };
-    (FIRST..).take(number("LISTEN_FDS").unwrap_or(0) as usize).map_while(own).collect()
+    (FIRST..)
+        .take(number("LISTEN_FDS").unwrap_or(0) as usize)
+        .map_while(helper::take_inherited)
+        .collect()
 }

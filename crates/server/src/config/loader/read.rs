@@ -10,6 +10,8 @@ use evenkeel_config::limits::MAX_FILE_BYTES;
 use evenkeel_telemetry::humanize::cause;
 use evenkeel_types::{TextError, decode_text};
 
+use super::root_helper;
+
 /// Why a file cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ReadError {
@@ -42,6 +44,13 @@ pub(super) fn read_bytes(path: &Path, max: usize) -> Result<Vec<u8>, ReadError> 
 }
 
 pub(super) fn open_regular(path: &Path) -> Result<File, ReadError> {
+    match open_as_own_user(path) {
+        Err(ReadError::Io(error)) => Ok(root_helper::open(path, error)?),
+        result => result,
+    }
+}
+
+fn open_as_own_user(path: &Path) -> Result<File, ReadError> {
     require_regular(path.metadata()?.file_type())?;
     let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
     require_regular(file.metadata()?.file_type())?;
