@@ -174,7 +174,7 @@ impl Peer {
             _ if work.tunnel.is_some() => self.is_ours(),
             "pen" => work.tcp || work.udp,
             "nginx" if work.http2_targets => false,
-            "haproxy" if work.cache_on_disk || work.regex => false,
+            "haproxy" if work.cache_on_disk || work.regex || work.forward_auth => false,
             // Its built-in compressor has only one level.
             "haproxy" if work.compress.as_ref().is_some_and(|level| level != "fastest") => false,
             "nginx" => !(work.tcp || work.udp) || self.stream_module.is_some(),

@@ -190,6 +190,8 @@ pub(crate) struct Workload {
     pub(crate) routes: usize,
     /// The `routes` are regular expressions without a literal segment. HAProxy takes no part.
     pub(crate) regex: bool,
+    /// The proxy first asks the origin whether a request is allowed. HAProxy takes no part.
+    pub(crate) forward_auth: bool,
     /// Keys that each of these routes has, in Evenkeel's configuration syntax; other proxies take
     /// no part then, unless there is a `common_policy`.
     pub(crate) policy: Option<String>,
@@ -307,6 +309,7 @@ impl Default for Workload {
             targets: 1,
             routes: 0,
             regex: false,
+            forward_auth: false,
             policy: None,
             common_policy: None,
             listener_keys: String::new(),
