@@ -138,8 +138,22 @@ fn body_types(message: &Value) -> String {
     types.collect::<Vec<_>>().join(" or ")
 }
 
-fn yes_or_no(is_true: bool) -> &'static str {
-    if is_true { "yes" } else { "no" }
+/// The list item for a parameter or a field. `notes` follow its type.
+fn member_line(name: &str, schema: &Value, notes: &[(bool, &str)], description: &str) -> String {
+    let mut kind = type_name(schema);
+    for (_, note) in notes.iter().filter(|(applies, _)| *applies) {
+        write!(kind, ", {note}").unwrap();
+    }
+    list_item(&format!("`{name}` ({kind})"), description)
+}
+
+fn list_item(subject: &str, description: &str) -> String {
+    let words: Vec<&str> = description.split_whitespace().collect();
+    if words.is_empty() {
+        format!("* {subject}\n")
+    } else {
+        format!("* {subject}: {}\n", words.join(" "))
+    }
 }
 
 fn common_errors<'a>(operations: &[Operation<'a>]) -> Vec<ErrorResponse<'a>> {
@@ -163,22 +177,19 @@ fn write_operation(page: &mut String, operation: &Operation<'_>, common: &[Error
         *page += "\nThis operation is deprecated.\n";
     }
     if !items(&spec["parameters"]).is_empty() {
-        *page += "\n| Parameter | In | Type | Required | Description |\n|---|---|---|---|---|\n";
+        *page += "\nParameters:\n\n";
     }
     for parameter in items(&spec["parameters"]) {
-        *page += &table_row(&[
-            &format!("`{}`", text(&parameter["name"])),
-            text(&parameter["in"]),
-            &type_name(&parameter["schema"]),
-            yes_or_no(parameter["required"] == true),
-            &description(parameter),
-        ]);
+        let is_required = parameter["required"] == true && parameter["in"] != "path";
+        let notes = [(parameter["in"] == "header", "header"), (is_required, "required")];
+        let name = text(&parameter["name"]);
+        *page += &member_line(name, &parameter["schema"], &notes, &description(parameter));
     }
     if let Some(body) = spec.get("requestBody") {
         let line = format!("Request body: {}. {}", body_types(body), description(body));
         writeln!(page, "\n{}", line.trim_end()).unwrap();
     }
-    *page += "\n| Status | Body | Description |\n|---|---|---|\n";
+    *page += "\nResponses:\n\n";
     let mut common_statuses = Vec::new();
     for (status, response) in members(&spec["responses"]) {
         let mut meaning = description(response);
@@ -189,11 +200,13 @@ fn write_operation(page: &mut String, operation: &Operation<'_>, common: &[Error
         for header in members(&response["headers"]).keys() {
             write!(meaning, " Has the header `{header}`.").unwrap();
         }
-        *page += &table_row(&[status, &body_types(response), &meaning]);
+        let body = body_types(response);
+        let is_plain = body.is_empty() || body == schema_link("ErrorBody");
+        let subject = if is_plain { status.to_owned() } else { format!("{status} ({body})") };
+        *page += &list_item(&subject, meaning.trim_start_matches("Success."));
     }
     if !common_statuses.is_empty() {
-        let link = "[Common errors](#common-errors)";
-        *page += &table_row(&[&common_statuses.join(", "), &schema_link("ErrorBody"), link]);
+        *page += &list_item("[Common errors](#common-errors)", &common_statuses.join(", "));
     }
 }
 
@@ -207,14 +220,10 @@ fn write_schema(page: &mut String, name: &str, schema: &Value) {
         writeln!(page, "\nType: {}.", type_name(schema)).unwrap();
         return;
     }
-    *page += "\n| Field | Type | Required | Description |\n|---|---|---|---|\n";
+    page.push('\n');
     for (name, field) in fields {
-        *page += &table_row(&[
-            &format!("`{name}`"),
-            &type_name(field),
-            yes_or_no(items(&schema["required"]).iter().any(|required| required == name)),
-            &description(field),
-        ]);
+        let is_required = items(&schema["required"]).iter().any(|required| required == name);
+        *page += &member_line(name, field, &[(!is_required, "optional")], &description(field));
     }
 }
 
@@ -231,6 +240,7 @@ fn the_reference_has_every_operation_and_schema() {
     assert!(operations.len() > 40, "only {} operations were found", operations.len());
 
     let mut page = format!("{}\n\n{AUTHENTICATION}", text(&document["info"]["description"]));
+    page += "\nBelow, a parameter is an optional part of the query, unless the path names it or a note says otherwise.\n";
     page += "\n## Common errors\n\n| Status | Description |\n|---|---|\n";
     let common = common_errors(&operations);
     for (status, description) in &common {

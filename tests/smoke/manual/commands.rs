@@ -59,6 +59,18 @@ fn own_lines(help: &Help) -> Vec<&str> {
         }
         !is_repeated
     });
+
+    // The top command shows `--help` for all.
+    let option = lines.iter().position(|line| line.starts_with("  -h, --help"));
+    if help.command != "evenkeel"
+        && let Some(start) = option
+    {
+        let count = if lines[start].ends_with("--help") { 2 } else { 1 };
+        lines.drain(start..start + count);
+        if lines[start - 1] == "Options:" && lines.get(start).is_none_or(|next| next.is_empty()) {
+            lines.drain(start - 2..start);
+        }
+    }
     lines
 }
 
