@@ -23,6 +23,23 @@ fn a_body_without_a_length_arrives_whole() {
 
 #[test]
 #[ignore = "needs php-fpm"]
+fn a_script_does_not_run_with_half_of_a_body() {
+    need!("php-fpm");
+    let php = PhpFpm::start();
+    php.write("count.php", "<?php file_put_contents('runs', 'x', FILE_APPEND); readfile('runs');");
+    let proxy = php.serve("");
+
+    let uploader = send(&proxy, "POST /count.php", "Content-Length: 50000\r\n", &pattern(20_000));
+    assert_eq!(get(&proxy, "/count.php").text(), "x");
+    drop(uploader);
+    wait_until("the upload to end", WAIT_TIMEOUT, || {
+        proxy.admin.requests_ended("client-closed") + proxy.admin.requests_ended("client-reset") > 0
+    });
+    assert_eq!(get(&proxy, "/count.php").text(), "xx");
+}
+
+#[test]
+#[ignore = "needs php-fpm"]
 fn slow_clients_leave_the_only_worker_free() {
     need!("php-fpm");
     let php = PhpFpm::start();

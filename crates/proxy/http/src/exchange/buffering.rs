@@ -1,4 +1,4 @@
-//! Keeps a slow client from occupying a target, and gives FastCGI requests a length.
+//! Keeps a slow client from occupying a target, and gives FastCGI servers only whole requests.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -39,9 +39,13 @@ impl Exchange<'_> {
         let config = self.chain().and_then(buffering);
         // A gRPC stream may not end before it has had responses.
         let is_wanted = config.is_some_and(|config| config.request) && self.request.grpc.is_none();
-        let needs_length =
-            pool.config.protocol.is_cgi() && self.request.framing == Framing::Chunked;
-        (is_wanted || needs_length)
+        // A script needs the length of a body, and would take a broken one for complete.
+        let is_needed = pool.config.protocol.is_cgi()
+            && match self.request.framing {
+                Framing::Length(length) => config.is_none() && length <= DEFAULT_BUFFER_BYTES,
+                framing => framing == Framing::Chunked,
+            };
+        (is_wanted || is_needed)
             .then(|| config.map_or(DEFAULT_BUFFER_BYTES, |config| config.max_bytes))
     }
 
