@@ -190,3 +190,19 @@ fn a_stock_nginx_redirects_under_the_prefix() {
         Some("https://www.test/api/docs/")
     );
 }
+
+#[test]
+fn a_part_of_the_path_keeps_its_meaning_in_a_query() {
+    let origin = Origin::start("a");
+    let config = Config::http()
+        .target(&origin)
+        .route("path = '~/search/(.*)'", "pool = 'app'\nrewrite.query.set.q = '$1'")
+        .route("path = '~/old/(.*)'", "redirect.to = '/s?q=$1'");
+    let proxy = start(config);
+
+    get(&proxy, "/search/caf%C3%A9&c++");
+    let target = origin.journal().last().unwrap().path.clone();
+    assert!(target.ends_with("?q=caf%C3%A9%26c%2B%2B"), "{target}");
+    let redirect = get(&proxy, "/old/caf%C3%A9&c++");
+    assert_eq!(redirect.header("location"), Some("/s?q=caf%C3%A9%26c%2B%2B"));
+}

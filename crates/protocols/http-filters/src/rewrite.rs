@@ -148,9 +148,20 @@ impl QueryRules {
             out.extend_from_slice(name.as_bytes());
             escape(out, begin, is_unreserved);
             out.push(b'=');
-            let begin = out.len();
-            value.write(values, out);
-            escape(out, begin, is_unreserved);
+            for part in value.parts() {
+                let begin = out.len();
+                let is_encoded = match part {
+                    TemplatePart::Text(text) => {
+                        out.extend_from_slice(text.as_bytes());
+                        false
+                    }
+                    TemplatePart::Variable(variable) => {
+                        values.write(variable, out);
+                        is_percent_encoded(variable)
+                    }
+                };
+                escape(out, begin, |byte| is_unreserved(byte) || (is_encoded && byte == b'%'));
+            }
         }
     }
 }
@@ -168,11 +179,9 @@ pub fn write_path_and_query(template: &Template, values: &impl TemplateValues, o
                 values.write(variable, out);
             }
             TemplatePart::Variable(variable) => {
-                let is_encoded =
-                    matches!(variable, Variable::Path | Variable::Group(_) | Variable::EncodedUrl);
                 values.write(variable, out);
                 escape(out, begin, |byte| match byte {
-                    b'%' => is_encoded,
+                    b'%' => is_percent_encoded(variable),
                     b'&' | b'+' => !is_in_query,
                     _ => IS_PATH_BYTE[usize::from(byte)],
                 });
@@ -180,6 +189,11 @@ pub fn write_path_and_query(template: &Template, values: &impl TemplateValues, o
         }
         is_in_query |= out[begin..].contains(&b'?');
     }
+}
+
+/// Whether the variable's value already has escapes, which must not be escaped again.
+fn is_percent_encoded(variable: &Variable) -> bool {
+    matches!(variable, Variable::Path | Variable::Group(_) | Variable::EncodedUrl)
 }
 
 /// Percent-encodes every byte from `begin` on that `is_fine` does not accept.

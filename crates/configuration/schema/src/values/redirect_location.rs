@@ -81,7 +81,11 @@ impl RedirectLocation {
                     // scheme.
                     let is_in_host =
                         !self.is_path && text.iter().filter(|byte| ends_host(**byte)).count() == 2;
+                    let is_in_query = text.contains(&b'?');
                     UrlEncodedValues(values, self).write(variable, &mut text);
+                    if is_in_query && matches!(variable, Variable::Path | Variable::Group(_)) {
+                        keep_parameter(&mut text, begin);
+                    }
                     if is_in_host && is_any_text(variable) {
                         keep_host(&mut text, begin, &parts[at + 1..]);
                     }
@@ -153,6 +157,16 @@ fn keep_host(text: &mut Vec<u8>, begin: usize, later: &[TemplatePart]) {
         } else {
             is_in_host &= !ends_host(byte);
             text.push(byte);
+        }
+    }
+}
+
+/// Escapes what a path has as text from `begin` on, but a query reads as a separator or a space.
+fn keep_parameter(text: &mut Vec<u8>, begin: usize) {
+    for byte in text.split_off(begin) {
+        match byte {
+            b'&' | b'+' => text.extend(percent_encode_byte(byte).bytes()),
+            _ => text.push(byte),
         }
     }
 }
