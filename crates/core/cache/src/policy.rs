@@ -186,7 +186,8 @@ impl Freshness {
 impl Privacy {
     /// Whether a request may get this response, which may have been stored for one without a cookie.
     pub fn may_get(self, head: &Head) -> bool {
-        !self.has_cookie || is_asset(head) || varies_by_cookie(head) || {
+        let is_asset = || has_type(head, &SHARED_TYPES) || has_type(head, &MEDIA_TYPES);
+        !self.has_cookie || is_asset() || varies_by_cookie(head) || {
             let directives = Directives::of(head, SystemTime::UNIX_EPOCH);
             directives.public || directives.s_maxage.is_some()
         }
@@ -197,26 +198,25 @@ fn varies_by_cookie(head: &Head) -> bool {
     list_items(head, "vary").any(|name| name.eq_ignore_ascii_case(b"cookie"))
 }
 
-/// Whether a response is a part of a page. With `max-age` alone, applications often mean the browser
-/// of one user, but browsers also send cookies for the styles, scripts and images that all users share.
-fn is_asset(head: &Head) -> bool {
-    const PREFIXES: [&str; 12] = [
-        "image/",
-        "text/css",
-        "text/javascript",
-        "application/javascript",
-        "application/x-javascript",
-        "application/wasm",
-        "font/",
-        "application/font-",
-        "application/x-font-",
-        "application/vnd.ms-fontobject",
-        "video/",
-        "audio/",
-    ];
+/// With `max-age` alone, applications often mean the browser of one user. But browsers also send
+/// cookies for these parts of a page, which all users share.
+const SHARED_TYPES: [&str; 9] = [
+    "text/css",
+    "text/javascript",
+    "application/javascript",
+    "application/x-javascript",
+    "application/wasm",
+    "font/",
+    "application/font-",
+    "application/x-font-",
+    "application/vnd.ms-fontobject",
+];
+/// These may be a user's uploads, so they are shared only if a request without a cookie has got them.
+const MEDIA_TYPES: [&str; 3] = ["image/", "video/", "audio/"];
 
+fn has_type(head: &Head, prefixes: &[&str]) -> bool {
     let media_type = head.get("content-type").unwrap_or_default();
-    PREFIXES.iter().any(|prefix| {
+    prefixes.iter().any(|prefix| {
         media_type
             .get(..prefix.len())
             .is_some_and(|own| own.eq_ignore_ascii_case(prefix.as_bytes()))
@@ -255,7 +255,7 @@ fn check_shareable(
         CacheDetail::Vary
     } else if privacy.has_cookie
         && !allows_credentials
-        && !is_asset(head)
+        && !has_type(head, &SHARED_TYPES)
         && !varies_by_cookie(head)
     {
         CacheDetail::Cookie
