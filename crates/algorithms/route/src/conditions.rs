@@ -295,6 +295,14 @@ impl RouteConditions {
         self.matches_any_path() && self.rank.is_none() && !self.has_further_conditions()
     }
 
+    /// Whether `from` leaves out any address.
+    pub fn selects_clients(&self) -> bool {
+        let has_all = |is_v4: bool| {
+            self.from.iter().any(|(network, prefix)| network.is_ipv4() == is_v4 && *prefix == 0)
+        };
+        !self.from.is_empty() && !(has_all(true) && has_all(false))
+    }
+
     /// Whether there is no condition on the path, or it is `/**`.
     pub fn matches_any_path(&self) -> bool {
         !self.is_handed_over && self.path.as_ref().is_none_or(PathPattern::matches_any_path)

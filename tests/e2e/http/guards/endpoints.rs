@@ -99,6 +99,23 @@ fn only_what_the_guard_would_reject_is_closed() {
 }
 
 #[test]
+fn an_endpoint_for_some_networks_or_an_internal_address_is_closed() {
+    let origin = Origin::start("a");
+    let proxy = start(balancer());
+    let _agent = start_agent(&proxy, "admin", &origin);
+    let admin = "pool = 'app', endpoint = 'admin'";
+
+    proxy.reload(sites("", &format!("route = [{{ when.from = '10.2.0.0/16', {admin} }}]")));
+    assert_guarded(&proxy, "/");
+
+    let inner = format!(
+        "[listener.inner]\nbind = '127.0.0.2:0'\nprotocol = 'http'\nroute = [{{ {admin} }}]"
+    );
+    proxy.reload(sites("", "respond.status = 200").append(inner));
+    assert_guarded(&proxy, "/");
+}
+
+#[test]
 fn a_guard_also_holds_against_another_listener() {
     let origin = Origin::start("a");
     let config = sites("", "pool = 'app'\nsnippets = 'staff'")

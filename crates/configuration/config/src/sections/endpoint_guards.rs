@@ -1,10 +1,11 @@
 //! Finds the guards that wildcard pools must respect; see [`EndpointGuards`].
 
+use std::collections::HashSet;
 use std::sync::Arc;
 
 use evenkeel_policy::{Action, AgentPools, EndpointGuards, Entrance, WildcardRoute};
 use evenkeel_schema::prelude::*;
-use evenkeel_types::PoolName;
+use evenkeel_types::{BindAddr, PoolName, is_private_ip};
 
 use crate::{ClientPolicy, DiscoverySource, Listener, Pool};
 
@@ -19,10 +20,22 @@ pub(super) fn find(
         return None;
     }
 
+    let listeners: Vec<&Listener> = listeners.collect();
+    let with_wildcard = listeners.iter().filter(|listener| has_wildcard(listener, pools));
+    let public: Vec<_> = with_wildcard.flat_map(|listener| &listener.bind).collect();
+
     let mut guards = EndpointGuards::default();
+    if listeners.iter().any(|listener| listener.tunnel().is_some_and(|tunnel| tunnel.forwards)) {
+        // An endpoint that has a pool, but no route, is for the clients of `forward`.
+        let routed: HashSet<_> = listeners.iter().flat_map(|listener| pools_of(listener)).collect();
+        let unrouted = pools.iter().filter(|(pool, _)| !routed.contains(**pool));
+        let endpoints = unrouted.filter_map(|(_, endpoint)| *endpoint).map(PoolName::as_str);
+        guards.restrict(endpoints, Entrance { is_closed: true, ..Entrance::default() });
+    }
+
     for listener in listeners {
         guards.add(&listener.name, listener.route_set(), pools);
-        if let Some(entrance) = entrance(listener) {
+        if let Some(entrance) = entrance(listener, &public) {
             guards.restrict_listener(listener.route_set(), pools, entrance);
         }
 
@@ -33,8 +46,34 @@ pub(super) fn find(
     (!guards.is_empty()).then_some(guards)
 }
 
-/// `None` for an HTTP listener that admits every client.
-fn entrance(listener: &Listener) -> Option<Entrance> {
+fn pools_of(listener: &Listener) -> impl Iterator<Item = &PoolName> {
+    listener.routes().iter().flat_map(|route| route.action.pools()).chain(listener.pool())
+}
+
+/// Whether a listener's clients can choose an endpoint.
+fn has_wildcard(listener: &Listener, pools: &AgentPools<'_>) -> bool {
+    let actions = listener.routes().iter().map(|route| &route.action);
+    let unfixed = actions.filter(|action| !matches!(action, Action::Endpoint { .. }));
+    let mut own = unfixed.flat_map(Action::pools).chain(listener.pool());
+    own.any(|pool| pools.get(pool) == Some(&None))
+}
+
+/// Whether fewer clients reach `own` than the addresses of the listeners with wildcard pools.
+fn is_internal(own: &BindAddr, public: &[&BindAddr]) -> bool {
+    match own {
+        BindAddr::Ip(own) => {
+            let is_same =
+                |other: &&BindAddr| matches!(other, BindAddr::Ip(it) if it.ip() == own.ip());
+            is_private_ip(own.ip()) && !public.iter().any(is_same)
+        }
+        BindAddr::Unix(_) => !public.iter().any(|other| matches!(other, BindAddr::Unix(_))),
+        BindAddr::Any(_) => false,
+    }
+}
+
+/// `None` for an HTTP listener that admits every client. `public` has the addresses of the listeners
+/// with wildcard pools.
+fn entrance(listener: &Listener, public: &[&BindAddr]) -> Option<Entrance> {
     let Some(http) = listener.http() else {
         return Some(Entrance { is_closed: true, ..Entrance::default() });
     };
@@ -42,7 +81,8 @@ fn entrance(listener: &Listener) -> Option<Entrance> {
     let clients = listener.tls.as_ref().and_then(|tls| tls.clients.as_ref());
     let is_closed = clients.is_some_and(|clients| clients.policy == ClientPolicy::Required)
         || listener.jwt().is_some_and(|jwt| !jwt.is_optional)
-        || http.policies.may_reject_by_code();
+        || http.policies.may_reject_by_code()
+        || (!listener.bind.is_empty() && listener.bind.iter().all(|own| is_internal(own, public)));
     let access = listener.access.clone();
     let is_restricted = is_closed || access.allow.is_some() || !access.deny.is_empty();
     is_restricted.then(|| Entrance { listener: Some(listener.name.clone()), access, is_closed })

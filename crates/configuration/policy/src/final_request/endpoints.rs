@@ -107,6 +107,14 @@ impl EndpointGuards {
                 add(exact_hosts(route).map(first_label).collect(), route, route);
             }
         }
+
+        // An endpoint to which only routes for some networks lead is not for other clients.
+        let endpoints_of = |for_some: bool| {
+            let chosen = to_agents.iter().filter(|route| route.when.selects_clients() == for_some);
+            chosen.flat_map(|route| endpoints(route, route, pools)).collect::<BTreeSet<_>>()
+        };
+        let restricted = &endpoints_of(true) - &endpoints_of(false);
+        self.restrict(restricted.into_iter(), Entrance { is_closed: true, ..Entrance::default() });
     }
 
     /// Restricts all endpoints to which the routes of a listener lead.
