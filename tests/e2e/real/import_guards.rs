@@ -193,6 +193,33 @@ fn a_folder_has_the_guards_of_its_index_page() {
 
 #[test]
 #[ignore = "needs nginx"]
+fn a_location_that_is_exempt_from_a_guard_stays_open() {
+    need!("nginx");
+    for (open, guarded, status) in [
+        ("/api/", format!("/ {{ {PASSWORD}"), 401),
+        ("^~ /api/", "~ admin { deny all;".to_owned(), 403),
+    ] {
+        let server = format!(
+            "location {open} {{ proxy_pass {{app}}; }} location {guarded} proxy_pass {{app}}; }}"
+        );
+        // The second server becomes a site.
+        let both = Balancers::start(&[&server, &server]);
+        for (host, port) in ["0.test", "1.test"]
+            .iter()
+            .flat_map(|host| both.ports.iter().map(move |port| (host, port)))
+        {
+            let status_of = |path| TestRequest::get(host, path).send_with(port.addr(), "").status;
+            assert_eq!(
+                [status_of("/api/admin"), status_of("/admin")],
+                [200, status],
+                "{host} {port}"
+            );
+        }
+    }
+}
+
+#[test]
+#[ignore = "needs nginx"]
 fn the_source_of_an_index_page_with_another_handler_is_not_served() {
     need!("nginx");
     let both = Balancers::start(&["location = /admin/index.html { proxy_pass {app}; }"]);

@@ -3,7 +3,7 @@
 //! A site outranks a listener's guard for `/admin/**`, and `/api/**` outranks one for `~.*\.sql`. If the
 //! guard could reject a request that both match, the request takes the guarded route, as it did before the
 //! other route was added. A route is a deliberate exception if it has `serve_guarded`, has an `order` and a
-//! path, or matches only requests that the guarded route matches too.
+//! path or networks, or matches only requests that the guarded route matches too.
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -241,7 +241,7 @@ fn guards_a_part(route: &Route) -> bool {
     let is_part = !when.matches_any_path()
         || !when.methods.is_empty()
         || !when.query.is_empty()
-        || !when.from.is_empty();
+        || when.selects_clients();
     let has_content = route.action.serves_path() || route.action.rejects_all();
     is_part && when.order.is_none() && has_content && !route.guard_keys().is_empty()
 }
@@ -257,7 +257,7 @@ fn is_exception(when: &RouteConditions, guarded: &RouteConditions) -> bool {
             && pattern.matches_all_in(&folder)
             && RouteConditions { path: None, ..guarded.clone() }.covers(when)
     };
-    let is_ordered = when.order.is_some() && !when.matches_any_path();
+    let is_ordered = when.order.is_some() && (!when.matches_any_path() || when.selects_clients());
     guarded.covers(when) || is_ordered || (!when.matches_any_path() && is_within_regex())
 }
 

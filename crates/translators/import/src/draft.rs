@@ -3,6 +3,7 @@
 mod cookies;
 pub(crate) mod defaults;
 mod encoded_slashes;
+mod exceptions;
 pub(crate) mod forwarded;
 pub(crate) mod hidden_files;
 mod loops;

@@ -269,6 +269,7 @@ impl SourceConfig<'_> {
         }
         draft.add_defaults_of(self.dialect.program());
         draft.keep_url_headers(self.dialect.program());
+        draft.mark_exceptions();
         validation::make_valid(&mut draft, self.name)?;
         Ok(draft)
     }
