@@ -2,7 +2,7 @@
 
 use std::ops::RangeInclusive;
 
-use crate::statement::{Error, IncludeReader, Line, Source, Statement};
+use crate::statement::{Error, IncludeReader, Line, Source, Statement, Status};
 
 const SECTIONS: &str = "global, defaults, frontend, backend, listen, userlist, peers, resolvers, mailers, cache, program, \
     http-errors, ring, log-forward, fcgi-app, crt-store, traces, acme";
@@ -35,7 +35,12 @@ pub(crate) fn read(
         if words.first().is_some_and(|first| first.starts_with("http-")) {
             words = words.iter().map(|word| with_fetched_variables(word, reader.source)).collect();
         }
-        let line = Statement::new(&location, &with_lists(reader, &location, words)?, None);
+        let mut copied = Vec::new();
+        let words = with_lists(reader, &location, words, &mut copied)?;
+        let line = Statement::new(&location, &words, None);
+        for file in copied {
+            line.note(Status::Changed, &format!("the entries of {file} are copied, and later changes of that file have no effect; for addresses, see docs/guides/address-lists.md"));
+        }
         match sections.last_mut() {
             _ if line.words().is_empty() => {}
             _ if line.is(".*") => {
@@ -75,11 +80,12 @@ fn with_fetched_variables(word: &str, source: &dyn Source) -> String {
     text
 }
 
-/// Puts the values of each `-f FILE` behind the flags of its condition.
+/// Puts the values of each `-f FILE` behind the flags of its condition, and adds FILE to `copied`.
 fn with_lists(
     reader: &mut IncludeReader<'_>,
     location: &str,
     mut words: Vec<String>,
+    copied: &mut Vec<String>,
 ) -> Result<Vec<String>, Error> {
     let has_conditions = words.iter().any(|word| matches!(&**word, "acl" | "{"));
     for at in (0..words.len().saturating_sub(1)).rev() {
@@ -92,7 +98,7 @@ fn with_lists(
             .filter(|value| !value.is_empty() && !value.starts_with('#'))
             .map(str::to_owned)
             .collect();
-        words.drain(at..at + 2);
+        copied.extend(words.drain(at..at + 2).skip(1));
         let end =
             words.iter().skip(at).position(|word| word == "}").map_or(words.len(), |end| at + end);
         words.splice(end..end, values);
