@@ -1,7 +1,8 @@
 //! Keeps certbot renewing after a switch.
 //!
 //! Its plug-in for nginx edits files that nothing reads any more. It gives way to the plug-in `webroot`,
-//! whose folder gets a route of its own. Other authenticators may depend on hooks and addresses that the
+//! whose folder gets a route of its own. So does `standalone`, if its hooks only stop and start nginx.
+//! Other authenticators may depend on hooks and addresses that the
 //! import cannot judge, so they stay.
 
 use std::collections::BTreeSet;
@@ -27,6 +28,8 @@ pub struct Renewal {
     pub file: String,
     /// How certbot must get its challenges answered after the switch.
     pub authenticator: Authenticator,
+    /// Its hooks stop and start the original, which is no longer needed.
+    pub has_obsolete_hooks: bool,
 }
 
 /// A plug-in of certbot.
@@ -157,7 +160,9 @@ impl Lineage {
         } else {
             return None;
         };
-        Some(Renewal { file: self.file, authenticator })
+        let has_obsolete_hooks = self.plugin == Plugin::Standalone
+            && matches!(authenticator, Authenticator::Webroot { .. });
+        Some(Renewal { file: self.file, authenticator, has_obsolete_hooks })
     }
 
     /// `paths` are the files of certbot that the original names.
@@ -186,7 +191,15 @@ impl Lineage {
         let live_folder = Path::new(setting("fullchain")).parent();
         let is_in_use = paths.iter().any(|path| Path::new(path).parent() == live_folder);
 
-        let has_route = is_in_use && matches!(plugin, Plugin::Nginx | Plugin::Switched);
+        let only_stops_nginx = program == "nginx"
+            && is_service_command(setting("pre_hook"), "stop")
+            && is_service_command(setting("post_hook"), "start");
+        let has_route = is_in_use
+            && match plugin {
+                Plugin::Nginx | Plugin::Switched => true,
+                Plugin::Standalone => only_stops_nginx,
+                Plugin::Other => false,
+            };
 
         let port = setting("http01_port").parse().unwrap_or(80);
         let names = if has_route || has_own_webroot {
@@ -203,6 +216,16 @@ impl Lineage {
             challenges: Challenges { folder: folder.to_owned(), port, names },
             has_route,
         }
+    }
+}
+
+/// Whether a hook does nothing but this with the service nginx.
+fn is_service_command(hook: &str, action: &str) -> bool {
+    let words = hook.trim_matches(['"', '\'']).split_whitespace();
+    let names: Vec<_> = words.filter_map(|word| word.rsplit('/').next()).collect();
+    match names[..] {
+        ["systemctl", own, "nginx" | "nginx.service"] | ["service", "nginx", own] => own == action,
+        _ => false,
     }
 }
 

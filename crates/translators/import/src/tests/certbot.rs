@@ -96,6 +96,17 @@ fn other_hosts_keep_their_own_challenges() {
 }
 
 #[test]
+fn standalone_gives_way_to_the_route_if_its_hooks_only_stop_nginx() {
+    let hooks = "authenticator = standalone\npre_hook = systemctl stop nginx\npost_hook = service nginx start";
+    let kept = import(Nginx, SITES, hooks);
+    assert!(matches!(kept.renewals[0].authenticator, Authenticator::Webroot { .. }));
+    assert!(kept.renewals[0].has_obsolete_hooks && challenge_routes(&kept) == 1);
+
+    let more = "authenticator = standalone\npre_hook = systemctl stop nginx; ufw allow 80\npost_hook = service nginx start";
+    assert_eq!(import(Nginx, SITES, more).renewals[0].authenticator, Authenticator::Unrouted(80));
+}
+
+#[test]
 fn other_renewals_get_no_route() {
     let elsewhere = SITES.replace("listen 80", "listen 8080");
     let of_another_client = SITES.replace("letsencrypt/live", "acme");

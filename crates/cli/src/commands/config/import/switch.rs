@@ -163,6 +163,9 @@ impl Switch<'_> {
                 Authenticator::Unchanged => {}
                 Authenticator::Unrouted(_) => continue,
             }
+            if renewal.has_obsolete_hooks {
+                settings.extend(["pre_hook", "post_hook"].map(|name| (name, String::new())));
+            }
 
             for (name, value) in settings {
                 lines.extend([name, "\t", &value, "\t", &renewal.file, "\n"]);

@@ -393,6 +393,8 @@ setting_command() {
 
 change_renewals() {
     printf %s "$renewals" | while IFS=$tab read -r name value file; do
+        # `read` joins the tabs around an empty value.
+        [ -n "$file" ] || { file=$value value=; }
         on_undo "$(setting_command "$name" "$(sed -n "s/^$name *= *//p" "$file")" "$file")"
         eval "$(setting_command "$name" "$value" "$file")" || exit
     done
