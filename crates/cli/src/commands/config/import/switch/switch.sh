@@ -233,11 +233,14 @@ grant_access() {
 }
 
 # The original may have read files as their owner.
-warn_of_private_files() {
+check_private_files() {
     sed -n 's/.*root = "\(\/[^"]*\)".*/\1/p' "$config" | sort -u | while IFS= read -r root; do
         [ "$root" != /var/lib/letsencrypt ] || continue
-        file=$(timeout 10 find "$root/" -name '.*' -prune -o ! -type l ! -perm /go=r ! -user evenkeel -print -quit 2>/dev/null)
-        [ -z "$file" ] || say "warning: files such as $file get 403, since only their owner may read them"
+        # The original's workers cannot read root's files either, and PHP reads its scripts itself.
+        file=$(timeout 10 find "$root/" -name '.*' -prune -o ! -type l ! -perm /go=r ! -user evenkeel ! -user root ! -name '*.php' -print -quit 2>/dev/null)
+        [ -n "$file" ] || continue
+        say "warning: files such as $file get 403, since only their owner may read them"
+        [ "$accepts_differences" = yes ] || [ "$had_evenkeel" = yes ] || exit 1
     done
 }
 
@@ -501,6 +504,7 @@ if [ -z "$copy" ] && [ "$had_evenkeel" = yes ] && print_unusable_address; then
     fail 'Evenkeel cannot listen on one of its addresses'
 fi
 
+check_private_files || fail 'let the group read such files, or add --accept-differences if they are private'
 record_responses || fail 'no site responds, so there is nothing to compare with'
 import_certificates || fail 'cannot take over the certificates of Caddy'
 change_units || fail 'cannot change the units'
@@ -515,5 +519,4 @@ install_renewal_hooks || fail 'cannot add a hook for certbot'
 restore_stop_times
 if [ "$is_edited" = yes ]; then printf '%s\n' "$imported" >"$installed"; else cp "$config" "$installed"; fi
 [ -z "$replaced" ] || say "The previous configuration is in $replaced. Copy from there what you had added to it."
-warn_of_private_files
 say "Evenkeel has taken over, and $(wc -l <"$state/responses") requests were compared."
