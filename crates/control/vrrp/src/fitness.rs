@@ -23,6 +23,13 @@ pub(crate) fn unfit_reason(registry: &Registry) -> Option<String> {
     Some(format!("it has no configuration from {source:?} yet"))
 }
 
+/// Names a certificate file that has been unusable since the start, so that its handshakes fail.
+pub(crate) fn missing_certificate(snapshot: &Snapshot) -> Option<String> {
+    let mut entries = snapshot.certificates.entries();
+    let missing = entries.find(|entry| entry.certificate.is_none())?;
+    Some(format!("the certificate {} cannot be used", missing.name))
+}
+
 /// What is wrong with the pools and sites that the router names, if anything.
 pub(crate) fn pool_shortage(router: &VirtualRouter, snapshot: &Snapshot) -> Option<String> {
     names(router).find_map(|name| match resolve(name, snapshot) {

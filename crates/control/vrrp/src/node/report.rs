@@ -26,6 +26,9 @@ impl RouterNode {
         if !self.router.check.is_empty() {
             tally.checks.count(self.check_error.borrow().is_none());
         }
+        if fitness::missing_certificate(&snapshot).is_some() {
+            tally.checks.count(false);
+        }
 
         let group = &self.router.group;
         let routers = snapshot.config.routers.iter();
@@ -70,6 +73,7 @@ impl RouterNode {
 
         fitness::unfit_reason(&self.registry)
             .or_else(|| self.check_error.borrow().clone())
+            .or_else(|| fitness::missing_certificate(&self.registry.snapshot()))
             .or_else(|| fitness::pool_shortage(&self.router, &self.registry.snapshot()))
             .or_else(|| self.reachability.borrow().error.clone())
     }
