@@ -11,7 +11,9 @@ use std::time::Duration;
 use evenkeel_agent::{AgentToken, HttpProxy, RemoteEndpoint, system_authorities};
 use evenkeel_auth::unwrap_secret;
 use evenkeel_net::rt::{self, mpsc};
-use evenkeel_tls::{Certificate, ClientTlsConfig, TlsClient, TlsConnector, TrustStore, pem_text};
+use evenkeel_tls::{
+    Certificate, ClientCertificate, ClientTlsConfig, TlsClient, TlsConnector, TrustStore, pem_text,
+};
 use evenkeel_types::{AgentKind, TargetAddr, decode_text};
 
 use crate::cli::{self, AgentArgs, ServerAddress, Service};
@@ -24,7 +26,7 @@ const PROXY_VARIABLE: &str = "EVENKEEL_PROXY_CREDENTIALS";
 const MAX_TOKEN_BYTES: u64 = 64 << 10;
 const MAX_PEM_BYTES: u64 = 4 << 20;
 
-/// How often the token file is read.
+/// How often the files with the token and the certificate are read.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// An option or a variable that cannot be used. No message contains a secret.
@@ -91,7 +93,7 @@ pub(crate) fn server_tls(
         ServerAddress::Other(TargetAddr::Name { host, .. }) => host,
         _ => "localhost",
     };
-    connector(name, None, None).map(Some)
+    Ok(Some(tls_client(None, None)?.connector(name)))
 }
 
 /// Gives `remotes` each new token in the file. While there is none, they keep the last one. A thread
@@ -138,23 +140,38 @@ fn balancer_tls(args: &AgentArgs) -> Result<Option<TlsConnector>, CredentialsErr
         None => system_authorities().ok_or(CredentialsError::NoAuthorities)?,
     };
 
-    let parse_certificate = |pem: &[u8]| Certificate::read_any(pem, pem).map_err(io::Error::other);
-    let certificate =
-        args.certificate.as_deref().map(|path| read_file(path, MAX_PEM_BYTES, parse_certificate));
-    connector(name, Some(authorities), certificate.transpose()?).map(Some)
+    let certificate = args.certificate.as_deref().map(read_certificate).transpose()?;
+    let client = tls_client(Some(authorities), certificate)?;
+    if let Some((path, own)) = args.certificate.clone().zip(client.certificate().cloned()) {
+        follow_certificate(path, own).map_err(CredentialsError::Tls)?;
+    }
+    Ok(Some(client.connector(name)))
 }
 
-fn connector(
-    name: &str,
+fn read_certificate(path: &Path) -> Result<Certificate, CredentialsError> {
+    read_file(path, MAX_PEM_BYTES, |pem| Certificate::read_any(pem, pem).map_err(io::Error::other))
+}
+
+/// Uses each renewal of the file for further tunnels. While it is broken, the last certificate stays.
+fn follow_certificate(path: PathBuf, own: Arc<ClientCertificate>) -> io::Result<()> {
+    let poll = move || {
+        loop {
+            thread::sleep(POLL_INTERVAL);
+            if read_certificate(&path).is_ok_and(|certificate| own.renew(&certificate)) {
+                log!("the certificate {} has been renewed", path.display());
+            }
+        }
+    };
+    thread::Builder::new().name("read-cert".into()).spawn(poll).map(drop)
+}
+
+fn tls_client(
     authorities: Option<Arc<TrustStore>>,
     certificate: Option<Certificate>,
-) -> Result<TlsConnector, CredentialsError> {
+) -> Result<TlsClient, CredentialsError> {
     let config =
         ClientTlsConfig { authorities, certificate, allow_tls12: true, protocols: Vec::new() };
-    match TlsClient::new(config) {
-        Ok(client) => Ok(client.connector(name)),
-        Err(error) => Err(CredentialsError::Tls(io::Error::other(error))),
-    }
+    TlsClient::new(config).map_err(|error| CredentialsError::Tls(io::Error::other(error)))
 }
 
 fn proxy(text: &str) -> Result<HttpProxy, CredentialsError> {

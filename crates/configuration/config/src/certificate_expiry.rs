@@ -1,10 +1,11 @@
 //! Warnings about certificates that expire soon.
 
 use std::collections::HashSet;
+use std::sync::Arc;
 
-use evenkeel_tls::Certificate;
+use evenkeel_tls::{Certificate, ClientCertificate};
 
-use crate::{CertificateEntry, ClusterKeySource, Config};
+use crate::{CertificateEntry, CertificateFiles, ClusterKeySource, Config};
 use evenkeel_schema::values::expiry::{ExpiryWarning, expiry};
 
 /// All certificates that expire soon, each once: those `of_listeners`, and those that the
@@ -16,31 +17,49 @@ pub fn expiries<'c>(
 ) -> Vec<ExpiryWarning> {
     let of_listeners =
         of_listeners.filter_map(|entry| Some((entry.name.as_str(), entry.certificate.as_ref()?)));
+    let of_clients: Vec<_> = config
+        .client_certificates()
+        .map(|(files, own)| (files.cert.as_str(), own.current()))
+        .collect();
+    let of_clients = of_clients.iter().map(|(file, certificate)| (*file, certificate));
+
     let mut reported = HashSet::new();
-    let all = of_listeners.chain(client_certificates(config));
-    all.filter_map(|(file, certificate)| {
-        expiry(file, certificate, now).filter(|_| reported.insert(file))
-    })
-    .collect()
+    let mut warnings = Vec::new();
+    let mut check = |(file, certificate): (&str, &Certificate)| {
+        if let Some(warning) = expiry(file, certificate, now)
+            && reported.insert(file.to_owned())
+        {
+            warnings.push(warning);
+        }
+    };
+    of_listeners.for_each(&mut check);
+    of_clients.for_each(&mut check);
+    node_certificate(config).for_each(&mut check);
+    warnings
 }
 
-/// The certificates that this process presents when it connects, with their files.
-fn client_certificates(config: &Config) -> impl Iterator<Item = (&str, &Certificate)> {
-    let pools = config.pools.iter().flat_map(|pool| pool.own_certificates());
-    let agents = config.listeners.iter().filter_map(|listener| {
-        let agent = listener.agent.as_ref()?;
-        Some((
-            agent.certificate.as_ref()?.cert.as_str(),
-            agent.to.tls.as_ref()?.client.settings().certificate.as_ref()?,
-        ))
-    });
-    let node = config.cluster.iter().filter_map(|cluster| match &cluster.key_source {
+impl Config {
+    /// The certificates that pools, their checks and agents present, with their files.
+    pub fn client_certificates(
+        &self,
+    ) -> impl Iterator<Item = (&CertificateFiles, &Arc<ClientCertificate>)> {
+        let pools = self.pools.iter().flat_map(|pool| pool.own_certificates());
+        let agents = self.listeners.iter().filter_map(|listener| {
+            let agent = listener.agent.as_ref()?;
+            Some((agent.certificate.as_ref()?, agent.to.tls.as_ref()?.client.certificate()?))
+        });
+        pools.chain(agents)
+    }
+}
+
+/// The certificate that this node shows to the others, with its file.
+fn node_certificate(config: &Config) -> impl Iterator<Item = (&str, &Certificate)> {
+    config.cluster.iter().filter_map(|cluster| match &cluster.key_source {
         ClusterKeySource::Certificates { files, certificate, .. } => {
             Some((files.cert.as_str(), &**certificate))
         }
         ClusterKeySource::Secrets(..) => None,
-    });
-    pools.chain(agents).chain(node)
+    })
 }
 
 #[cfg(test)]

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use rustls::ClientConfig;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::pki_types::ServerName;
-use rustls::sign::SingleCertAndKey;
 
 use crate::certificate::{Certificate, CertificateLoadError};
+use crate::client_certificate::ClientCertificate;
 use crate::provider::PROVIDER;
 use crate::trust_store::TrustStore;
 use crate::verify::{ServerVerifier, Trust};
@@ -39,6 +39,7 @@ pub struct TlsClient {
     /// The configuration without session resumption.
     config: Arc<ClientConfig>,
     verifier: Arc<ServerVerifier>,
+    certificate: Option<Arc<ClientCertificate>>,
 }
 
 /// Equal if they behave the same towards every server.
@@ -74,15 +75,26 @@ impl TlsClient {
         let builder =
             builder.with_protocol_versions(versions).map_err(|_| CertificateLoadError::BadKey)?;
         let builder = builder.dangerous().with_custom_certificate_verifier(verifier.clone());
-        let mut config = match &settings.certificate {
-            Some(own) => builder
-                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(&own.key)))),
+        let certificate = settings.certificate.clone().map(ClientCertificate::new);
+        let mut config = match &certificate {
+            Some(own) => builder.with_client_cert_resolver(Arc::clone(own) as _),
             None => builder.with_no_client_auth(),
         };
         config.alpn_protocols =
             settings.protocols.iter().map(|name| name.as_bytes().to_vec()).collect();
         config.resumption = Resumption::disabled();
-        Ok(Self { digest: digest(&settings), settings, config: Arc::new(config), verifier })
+        Ok(Self {
+            digest: digest(&settings),
+            settings,
+            config: Arc::new(config),
+            verifier,
+            certificate,
+        })
+    }
+
+    /// The certificate that it presents. After a renewal, that differs from the one in its settings.
+    pub fn certificate(&self) -> Option<&Arc<ClientCertificate>> {
+        self.certificate.as_ref()
     }
 
     /// The settings it was made from.

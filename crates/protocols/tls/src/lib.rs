@@ -10,6 +10,7 @@ mod certificate;
 mod cipher;
 mod client;
 mod client_auth;
+mod client_certificate;
 mod client_hello;
 mod cluster;
 mod der;
@@ -33,6 +34,7 @@ pub use client_auth::{
     ClientCa, ClientCaError, ClientIdentity, CrlError, client_cert, escaped_client_cert,
     is_same_hash, sha256,
 };
+pub use client_certificate::ClientCertificate;
 pub use client_hello::{
     ClientHelloPeek, is_partial_hello, lacks_common_group, peek_hello, sni_host,
 };

@@ -2,6 +2,7 @@
 
 pub(crate) mod certificates;
 pub(crate) mod check;
+pub(crate) mod client_certificates;
 pub(crate) mod contributions;
 pub(crate) mod credential_files;
 pub(crate) mod edit_route;

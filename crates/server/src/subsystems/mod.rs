@@ -142,6 +142,7 @@ pub(crate) async fn create(
         Box::new(vrrp::Vrrp::new(registry(), workers.clone(), takeover.routers())),
         Box::new(ConfigWatch(own())),
         finite_task("certificate files", certificates::watch_files(own())),
+        finite_task("client certificates", crate::config::client_certificates::follow(own())),
         finite_task("credential files", crate::config::credential_files::follow(own())),
         task("certificate expiry", certificates::warn_of_expiry(own())),
         finite_task("doctor", doctor::warn(own())),

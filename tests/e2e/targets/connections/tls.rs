@@ -427,6 +427,22 @@ fn client_certificate_is_presented_to_targets_that_require_one() {
 }
 
 #[test]
+fn a_renewed_client_certificate_is_presented_without_a_reload() {
+    let trust = TrustedCa::new();
+    let origin = Origin::start("a");
+    let own = trust.path("us.pem");
+    TrustedCa::new().ca.issue(&["us.test"]).write(&own);
+    let front =
+        TlsTerminator::with_client_auth(origin.addr(), &trust.ca.issue(LOCAL_HOSTS), &trust.ca);
+    let pool = format!("passive = false\ntls.certificate = {own:?}");
+    let proxy = start(trust.pool(Config::http().target(&front).pool(pool)));
+    assert_eq!(get(proxy.web()).status, 502);
+
+    trust.ca.issue(&["us.test"]).write(&own);
+    wait_until("the new certificate", WAIT_TIMEOUT, || get(proxy.web()).status == 200);
+}
+
+#[test]
 fn ca_name_constraints_are_enforced() {
     let dir = TempDir::new();
     let origin = Origin::start("a");

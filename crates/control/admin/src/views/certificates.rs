@@ -55,9 +55,10 @@ pub(crate) fn list(snapshot: &Snapshot) -> Vec<api::Certificate> {
         }
     }
     for pool in &snapshot.config.pools {
-        for (file, own) in pool.own_certificates() {
-            let shown =
-                by_file.entry(file).or_insert_with(|| certificate(file, Some(own), None, now));
+        for (files, own) in pool.own_certificates() {
+            let file = files.cert.as_str();
+            let describe = || certificate(file, Some(&own.current()), None, now);
+            let shown = by_file.entry(file).or_insert_with(describe);
             shown.pools.push(pool.name.to_string());
             shown.pools.dedup();
         }

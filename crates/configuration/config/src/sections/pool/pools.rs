@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_balance::{Algorithm, HashKey};
-use evenkeel_tls::Certificate;
+use evenkeel_tls::ClientCertificate;
 use evenkeel_types::{CongestionControl, PoolName, ProxyVersion, TargetAddr};
 
 use super::affinity::Affinity;
@@ -240,10 +240,15 @@ impl Pool {
         self.custom_algorithm.as_ref().map_or(self.algorithm.as_str(), NamedExtension::word)
     }
 
-    /// The client certificates of the pool and its checks, each with its file.
-    pub fn own_certificates(&self) -> impl Iterator<Item = (&str, &Certificate)> {
-        let of_pool = self.tls.iter().filter_map(|tls| tls.own_certificate());
-        of_pool.chain(self.check_tls().filter_map(HealthTls::own_certificate))
+    /// The client certificates of the pool and its checks, each with its files.
+    pub fn own_certificates(
+        &self,
+    ) -> impl Iterator<Item = (&crate::CertificateFiles, &Arc<ClientCertificate>)> {
+        let of_pool = self.tls.iter().map(|tls| (&tls.certificate, &tls.client));
+        let of_checks = self.check_tls().map(|tls| (&tls.certificate, &tls.client));
+        of_pool
+            .chain(of_checks)
+            .filter_map(|(files, client)| files.as_ref().zip(client.certificate()))
     }
 
     /// The TLS settings of the checks that have their own.
