@@ -19,6 +19,7 @@ use evenkeel_net::{BufferPool, Stream};
 use evenkeel_tunnel_transport::{DatagramControl, FlowAddrs, SessionOffer};
 use evenkeel_types::DialAddr;
 use socket2::SockRef;
+use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
 use crate::cli::{AgentArgs, ServerAddress, Service};
@@ -142,7 +143,12 @@ impl UdpServer {
             let addrs = FlowAddrs { client: batch.meta(slot).from, local: batch.meta(slot).to };
             let sent =
                 self.flow(session, addrs, server).and_then(|flow| flow.send(batch.bytes(slot)));
-            sent.unwrap_or_else(|error| self.failures.log(error));
+            if let Err(error) = sent {
+                if error.kind() == ErrorKind::ConnectionRefused {
+                    stream.send_control(DatagramControl::Refused(addrs));
+                }
+                self.failures.log(error);
+            }
         }
         rt::wake_next_turn(cx.waker());
         Poll::Pending
@@ -194,7 +200,13 @@ impl UdpServer {
 
     async fn run_flow(self: Rc<Self>, key: FlowKey, flow: Rc<Flow>) {
         let replying = async {
-            while flow.socket.readable().await.is_ok() {
+            while let Ok(ready) = flow.socket.ready(Interest::READABLE | Interest::ERROR).await {
+                let take_error = || flow.socket.take_error()?.ok_or(ErrorKind::WouldBlock.into());
+                if ready.is_error()
+                    && let Ok(error) = flow.socket.try_io(Interest::ERROR, take_error)
+                {
+                    self.report(&flow, key.1, error);
+                }
                 self.pass_reply(&flow, key.1);
                 // Waiting for readiness never yields while the socket has datagrams.
                 tokio::task::coop::consume_budget().await;
@@ -204,13 +216,24 @@ impl UdpServer {
         self.flows.borrow_mut().remove(&key);
     }
 
+    /// Logs the error of a flow. If the server has refused, the balancer tries another agent.
+    fn report(&self, flow: &Flow, addrs: FlowAddrs, error: io::Error) {
+        if error.kind() == ErrorKind::ConnectionRefused
+            && let Some(link) = flow.session.link.borrow().upgrade()
+        {
+            link.stream.borrow_mut().send_control(DatagramControl::Refused(addrs));
+            link.waker.borrow().wake_by_ref();
+        }
+        self.failures.log(error);
+    }
+
     /// A reply is dropped if its session has no stream, or that has no room.
     fn pass_reply(&self, flow: &Flow, addrs: FlowAddrs) {
         let mut reply = self.reply.borrow_mut();
         let length = match flow.socket.try_recv(&mut reply) {
             Ok(length) => length,
             Err(error) if error.kind() == ErrorKind::WouldBlock => return,
-            Err(error) => return self.failures.log(error),
+            Err(error) => return self.report(flow, addrs, error),
         };
         flow.used_at.set(Instant::now());
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use evenkeel_testkit::{Config, Evenkeel, Origin, WAIT_TIMEOUT, signal, wait_until};
 
-use crate::agents::helpers::{agent_count, listener, port, spawn, start_agent};
+use crate::agents::helpers::{AgentProgram, agent_count, listener, port, spawn, start_agent};
 use crate::support::start;
 use crate::udp::helpers::{EchoServer, UdpClient};
 
@@ -62,6 +62,24 @@ fn flows_stay_with_their_agent_until_it_stops_or_dies() {
     wait_until("them to be gone", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 1);
     // The flows of the killed agent first wait for it to reconnect.
     assert_eq!(clients.each_ref().map(UdpClient::server_name_with_retries), ["c"; 12]);
+}
+
+#[test]
+fn flows_leave_an_agent_whose_server_is_down() {
+    for program in AgentProgram::ALL {
+        let [working, stopped] = ["a", "b"].map(EchoServer::start);
+        let balancer = balancer("");
+        let _agents = [&working, &stopped].map(|server| {
+            program.spawn(&format!("udp shop {server} --connect {}", port(&balancer)))
+        });
+        wait_until("the agents", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 2);
+        let clients = [(); 6].map(|()| UdpClient::new(balancer.web()));
+        assert!(clients.each_ref().map(UdpClient::server_name).contains(&"b".to_owned()));
+
+        drop(stopped);
+        let names = clients.each_ref().map(UdpClient::server_name_with_retries);
+        assert_eq!(names, ["a"; 6], "{program:?}");
+    }
 }
 
 #[test]

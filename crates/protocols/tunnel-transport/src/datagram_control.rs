@@ -29,6 +29,8 @@ pub enum DatagramControl {
     Accepted,
     /// The sender is being replaced, and the session continues on another stream.
     Moving,
+    /// The agent's server has refused a datagram of this flow, with ICMP's port unreachable.
+    Refused(FlowAddrs),
     /// From a later version.
     Unknown,
 }
@@ -51,6 +53,9 @@ impl DatagramControl {
             [b'O', fields @ ..] => SessionOffer::read(fields).map_or(Self::Unknown, Self::Offer),
             [b'A', ..] => Self::Accepted,
             [b'M', ..] => Self::Moving,
+            [b'R', flow @ ..] if let Ok(Some(flow)) = Datagram::read(flow) => {
+                Self::Refused(flow.addrs)
+            }
             _ => Self::Unknown,
         })
     }
@@ -66,6 +71,11 @@ impl DatagramControl {
             .concat(),
             Self::Accepted => vec![b'A'],
             Self::Moving => vec![b'M'],
+            Self::Refused(addrs) => {
+                let mut payload = vec![b'R'];
+                let _ = Datagram { addrs: *addrs, payload: &[] }.write(&mut payload);
+                payload
+            }
             Self::Unknown => Vec::new(),
         };
         // It fails only for long payloads.
@@ -91,9 +101,10 @@ mod tests {
 
     #[test]
     fn control_messages_round_trip_and_differ_from_datagrams() {
-        use DatagramControl::{Accepted, Moving, Offer, Unknown};
+        use DatagramControl::{Accepted, Moving, Offer, Refused, Unknown};
         let offer = SessionOffer { id: 7, is_resumed: true, idle_timeout_ms: u64::MAX };
-        for control in [Offer(offer), Accepted, Moving, Unknown] {
+        let flow = FlowAddrs { client: "192.0.2.1:7".parse().unwrap(), local: NO_IP };
+        for control in [Offer(offer), Accepted, Moving, Refused(flow), Unknown] {
             let mut out = Vec::new();
             control.write(&mut out);
             let mut frame = Datagram::read(&out).unwrap().unwrap();

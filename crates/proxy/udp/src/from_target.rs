@@ -85,9 +85,15 @@ impl SocketHandler {
         let mut streams = std::mem::take(&mut self.agents.streams);
         let mut polled = Poll::Pending;
         let now = uptime();
+        let mut refused = Vec::new();
         for (peer, agent) in &mut streams {
             agent.flush(cx);
-            let Poll::Ready(received) = agent.poll_receive(cx, batch) else { continue };
+            let received = agent.poll_receive(cx, batch);
+            for flow in agent.stream.take_refused() {
+                refused.extend(agent.sockets.get(&flow).map(|number| (*peer, *number)));
+            }
+
+            let Poll::Ready(received) = received else { continue };
             let received = received
                 .inspect_err(|reason| self.drop_datagrams(*reason, agent.stream.take_unsent()));
             for slot in 0..received.unwrap_or_default() {
@@ -102,6 +108,9 @@ impl SocketHandler {
             polled = Poll::Ready(());
         }
         self.agents.streams = streams;
+        for (peer, number) in refused {
+            self.handle_rejection(batch, peer, number, None, Reason::ConnectRefused, now);
+        }
         polled
     }
 
@@ -240,6 +249,15 @@ impl SocketHandler {
         if reason == Reason::ConnectRefused && self.has_chosen_port(&self.flows.payload(flow).lease)
         {
             return self.drop_datagrams(reason, 1);
+        }
+
+        // Without another target here, the balancer should try another agent.
+        let has_one_target = self.flows.payload(flow).lease.pool().targets.len() == 1;
+        if reason == Reason::ConnectRefused && has_one_target {
+            let key = self.flows.key(flow);
+            self.listener
+                .socket
+                .report_refusal(FlowAddrs { client: key.client(), local: key.local() });
         }
 
         let client = self.client(flow);

@@ -160,6 +160,16 @@ impl Ingress {
         }
     }
 
+    /// Tells the balancer, if there is one, that the server of this flow has refused a datagram.
+    pub(crate) fn report_refusal(&self, flow: FlowAddrs) {
+        let Self::Stream(streams) = self else { return };
+        let streams = &mut *streams.borrow_mut();
+        if let Some(stream) = &mut streams.current {
+            stream.send_control(DatagramControl::Refused(flow));
+            streams.waker.wake_by_ref();
+        }
+    }
+
     pub(crate) fn flush(&self, cx: &mut Context<'_>) {
         if let Self::Stream(streams) = self {
             let SessionStreams { current, previous, .. } = &mut *streams.borrow_mut();

@@ -24,6 +24,8 @@ pub struct DatagramStream {
     held: Option<Vec<u8>>,
     unsent: u32,
     peer: PeerState,
+    /// The flows that the other end has reported as refused.
+    refused: Vec<FlowAddrs>,
     /// The sending direction closes once the queue is empty.
     is_finishing: bool,
     has_finished: bool,
@@ -56,6 +58,7 @@ impl DatagramStream {
             held: None,
             unsent: 0,
             peer: PeerState::default(),
+            refused: Vec::new(),
             is_finishing: false,
             has_finished: false,
         }
@@ -66,9 +69,16 @@ impl DatagramStream {
         self.peer
     }
 
-    /// Queues a control message until [`DatagramStream::flush`].
+    /// Returns the flows that have been reported as refused since the last call.
+    pub fn take_refused(&mut self) -> Vec<FlowAddrs> {
+        std::mem::take(&mut self.refused)
+    }
+
+    /// Queues a control message until [`DatagramStream::flush`]. A refusal is dropped like a datagram.
     pub fn send_control(&mut self, control: DatagramControl) {
-        if !self.is_finishing {
+        let is_dropped = matches!(control, DatagramControl::Refused(_))
+            && self.outgoing.len() >= MAX_QUEUED_BYTES;
+        if !self.is_finishing && !is_dropped {
             control.write(&mut self.outgoing);
         }
     }
@@ -198,7 +208,10 @@ impl DatagramStream {
                 self.outgoing.extend(self.held.take().unwrap_or_default());
             }
             DatagramControl::Moving => self.peer.is_moving = true,
-            DatagramControl::Unknown => {}
+            DatagramControl::Refused(flow) if self.refused.len() < BATCH_SLOTS => {
+                self.refused.push(flow);
+            }
+            DatagramControl::Refused(_) | DatagramControl::Unknown => {}
         }
         cx.waker().wake_by_ref();
     }
