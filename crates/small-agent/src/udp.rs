@@ -29,6 +29,7 @@ use crate::log::FailureLog;
 const MAX_FLOWS: usize = 16_384;
 /// As for a listener of the full program.
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_mins(10);
+const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_DATAGRAM_BYTES: usize = 65_535;
 
 /// A session's id, and a client in it.
@@ -84,7 +85,8 @@ impl UdpServer {
 
     /// Serves a stream until it ends.
     pub(crate) async fn serve(self: &Rc<Self>, stream: Stream, buffers: &BufferPool) {
-        let Some(server) = self.resolve().await else { return stream.reset_on_drop(true) };
+        let Some(server) = self.resolve(None).await else { return stream.reset_on_drop(true) };
+        let server = Cell::new(server);
         let mut stream = DatagramStream::new(Box::pin(async { Ok(stream) }), buffers);
         let offer = poll_fn(|cx| stream.poll_offer(cx)).await;
         if offer.is_some() {
@@ -96,13 +98,34 @@ impl UdpServer {
         let session = self.session(id);
         let link = Rc::new(Link { stream: stream.into(), waker: Waker::noop().clone().into() });
         session.link.replace(Rc::downgrade(&link));
-        poll_fn(|cx| self.poll_link(cx, &link, &session, server)).await;
+        let relaying = poll_fn(|cx| self.poll_link(cx, &link, &session, server.get()));
+        rt::either(relaying, self.follow_name(&server)).await;
     }
 
-    /// UDP has no handshake that would show which of several addresses has the server.
-    async fn resolve(&self) -> Option<SocketAddr> {
+    /// Updates `server` when its name gets another address, and ends the flows to the old one.
+    async fn follow_name(&self, server: &Cell<SocketAddr>) {
+        loop {
+            rt::sleep(RESOLVE_INTERVAL).await;
+            let Some(current) = self.resolve(Some(server.get())).await else { continue };
+            let old = server.replace(current);
+            if old == current {
+                continue;
+            }
+
+            let mut flows = self.flows.borrow_mut();
+            let outdated =
+                flows.extract_if(|_, (flow, _)| flow.socket.peer_addr().ok() == Some(old));
+            outdated.for_each(|(_, (_, task))| task.abort());
+        }
+    }
+
+    /// UDP has no handshake that would show which of several addresses has the server. The
+    /// address in use stays for as long as the name has it.
+    async fn resolve(&self, in_use: Option<SocketAddr>) -> Option<SocketAddr> {
         match self.address.resolve(self.resolve_timeout).await {
-            Ok(DialAddr::Addresses(all)) => all.iter().min_by_key(|one| one.is_ipv6()).copied(),
+            Ok(DialAddr::Addresses(all)) => {
+                all.iter().copied().min_by_key(|one| (Some(*one) != in_use, one.is_ipv6()))
+            }
             Ok(DialAddr::Unix(_) | DialAddr::Agent(_)) => None,
             Err(cause) => {
                 self.failures.log(cause);
