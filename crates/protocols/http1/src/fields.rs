@@ -82,7 +82,8 @@ pub enum FieldKind {
     /// `WWW-Authenticate`.
     EndToEnd,
     /// A special name with other punctuation in place of its hyphens (`X_Forwarded_For`), which
-    /// CGI-like origins cannot distinguish from the real one (hop: dropped).
+    /// CGI-like origins cannot distinguish from the real one, or a variable that says where the
+    /// path begins (hop: dropped).
     Alias,
 }
 
@@ -409,6 +410,9 @@ pub(crate) fn classify(name: &[u8]) -> FieldKind {
         (18, b'p') => (b"proxy-authenticate", K::ProxyAuthenticate),
         (19, b'p') => (b"proxy-authorization", K::ProxyAuthorization),
         (23, b'x') => (b"x-forwarded-client-cert", K::ClientCert),
+        // gunicorn takes these variables from a proxy on loopback, and strips the first from the path.
+        (11, b's') if name.eq_ignore_ascii_case(b"script_name") => return K::Alias,
+        (9, b'p') if name.eq_ignore_ascii_case(b"path_info") => return K::Alias,
         (9.., b'c' | b'x') => return classify_family(name),
         _ => return K::Other,
     };

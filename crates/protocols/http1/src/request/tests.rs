@@ -270,6 +270,8 @@ const HOP_BY_HOP_FIELDS: &[&str] = &[
     "X-Forwarded-A_B",
     "Client_Cert",
     "X_Forwarded_Client-Cert",
+    "SCRIPT_NAME",
+    "path_info",
 ];
 /// Fields that are forwarded even if `Connection` lists them.
 const END_TO_END_FIELDS: &[&str] = &[
