@@ -218,6 +218,19 @@ fn a_response_to_credentials_without_a_lifetime_is_not_kept_for_validation() {
 }
 
 #[test]
+fn a_presigned_url_is_not_served_after_its_target_rejects_it() {
+    let app = app();
+    let proxy = start(config(&app, "cache.ttl = '1h'"));
+
+    for (query, expected) in [("X-Amz-Signature=1", 403), ("se=2027&sig=1", 403), ("design=1", 200)]
+    {
+        let url = format!("/object?{query}");
+        assert_eq!(get(&proxy, &url, &[]).status, 200);
+        assert_eq!(get(&proxy, &url, &["x-status: 403"]).status, expected, "{query}");
+    }
+}
+
+#[test]
 fn the_fields_for_caches_in_front_of_an_application_override_ttl() {
     let app = app();
     let proxy = start(config(&app, "cache.ttl = '1h'"));

@@ -83,6 +83,14 @@ pub fn is_signed(request: &Head) -> bool {
         || request.target().split(['?', '&']).skip(1).any(signs_fields)
 }
 
+/// Whether a query has the signature of a presigned URL of S3, Google Cloud or Azure.
+pub fn is_presigned(query: &str) -> bool {
+    const SIGNATURES: [&str; 4] = ["x-amz-signature", "x-goog-signature", "signature", "sig"];
+    let parameters = query.split('&').filter_map(|parameter| parameter.split_once('='));
+    let mut names = parameters.map(|(name, _)| name);
+    names.any(|name| SIGNATURES.iter().any(|signature| name.eq_ignore_ascii_case(signature)))
+}
+
 /// Whether the cache may send [its own request](make_fetch_request) in place of this one.
 pub fn allows_fetch_request(request: &Head) -> bool {
     let is_plain =

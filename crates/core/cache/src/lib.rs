@@ -37,8 +37,8 @@ pub use disk::transfers::{BlockClaim, Follower, Location, Transfers};
 pub use entry::{Entry, NewEntry};
 pub use fetches::{FetchEnd, FetchId, FetchWaiter};
 pub use fields::{
-    allows_fetch_request, copy_stored_fields, has_validator, is_signed, make_fetch_request,
-    updated_head,
+    allows_fetch_request, copy_stored_fields, has_validator, is_presigned, is_signed,
+    make_fetch_request, updated_head,
 };
 pub use policy::{Freshness, Privacy, Receipt, is_server_failure};
 pub use purge::{Purge, PurgeError, PurgeKind};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use evenkeel_cache::{
     CacheDetail, CacheStatus, Privacy, Purge, ResponseCache, RouteKey, forbids_storing,
-    resolve_reference, split_host, without_parameters, write_url,
+    is_presigned, resolve_reference, split_host, without_parameters, write_url,
 };
 use evenkeel_config::{Caching, HeaderPatterns, NamePattern, Policies};
 use evenkeel_http_filters::filter::WrittenFields;
@@ -303,7 +303,8 @@ impl Cache {
             .tls
             .is_some_and(|tls| tls.identity.is_some() || tls.route_client.is_some());
         let privacy = &mut request.privacy;
-        privacy.has_credentials = self.0.authenticates || has_certificate;
+        privacy.has_credentials =
+            self.0.authenticates || has_certificate || ctx.target.query.is_some_and(is_presigned);
 
         for field in ctx.request.fields.iter() {
             let name = FieldName::new(field.name);
