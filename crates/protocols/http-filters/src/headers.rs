@@ -96,15 +96,23 @@ impl HeaderRules {
     }
 
     /// Moves the unconditional rules that let caches keep a response to the statuses below 400. No
-    /// purge reaches a browser that has stored an error.
+    /// purge reaches a browser that has stored an error. Errors keep a rule's `private`.
     pub fn keep_lifetimes_from_errors(&mut self) {
         let take = |rules: &mut Vec<(Box<str>, Template)>| {
             rules.extract_if(.., |(name, value)| gives_lifetime(name, value)).collect()
         };
         let rules = Self { set: take(&mut self.set), add: take(&mut self.add), ..Self::default() };
-        if !rules.is_empty() {
-            let entry = StatusRules { statuses: vec![(0, 399)], from_target: None, rules };
-            self.by_status.insert(0, entry);
+        let for_errors = Self {
+            set: only_private(&rules.set),
+            add: only_private(&rules.add),
+            ..Self::default()
+        };
+
+        for (statuses, rules) in [((400, u16::MAX), for_errors), ((0, 399), rules)] {
+            if !rules.is_empty() {
+                let entry = StatusRules { statuses: vec![statuses], from_target: None, rules };
+                self.by_status.insert(0, entry);
+            }
         }
     }
 
@@ -156,6 +164,13 @@ fn gives_lifetime(name: &str, value: &Template) -> bool {
         }
         _ => false,
     }
+}
+
+/// The rules that have the directive `private`, without their other directives.
+fn only_private(rules: &[(Box<str>, Template)]) -> Vec<(Box<str>, Template)> {
+    let is_private = |directive: &str| directive.trim().eq_ignore_ascii_case("private");
+    let private = rules.iter().filter(|(_, value)| value.as_str().split(',').any(is_private));
+    private.map(|(name, _)| (name.clone(), Template::fixed("private"))).collect()
 }
 
 /// Adds the headers with which browsers protect their users, unless they are there. `is_secure`:

@@ -160,13 +160,18 @@ impl Template {
         }
     }
 
-    /// A secret, in which no character has a special meaning. `Debug` and `Display` leave it out.
-    pub fn secret(text: &str, source: TemplateSource) -> Self {
+    /// A text in which no character has a special meaning.
+    pub(crate) fn fixed(text: &str) -> Self {
         Self {
             written: text.into(),
             parts: Arc::new([TemplatePart::Text(text.into())]),
-            source: Some(Arc::new(source)),
+            source: None,
         }
+    }
+
+    /// A secret, in which no character has a special meaning. `Debug` and `Display` leave it out.
+    pub fn secret(text: &str, source: TemplateSource) -> Self {
+        Self { source: Some(Arc::new(source)), ..Self::fixed(text) }
     }
 
     /// Reads a template: `{name}` is a variable, `$1` and `${name}` are groups of `regex`, and

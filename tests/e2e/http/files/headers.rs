@@ -26,6 +26,15 @@ fn only_a_served_file_is_cached_for_a_year() {
 }
 
 #[test]
+fn an_error_stays_private_without_the_lifetime() {
+    let site = Site::with(&["a.html"]);
+    let proxy = site.serve("headers.response.set.cache-control = 'private, max-age=600'");
+
+    assert_eq!(get(&proxy, "/a.html").header("cache-control"), Some("private, max-age=600"));
+    assert_eq!(get(&proxy, "/b.html").header("cache-control"), Some("private"));
+}
+
+#[test]
 fn the_rules_of_a_listener_a_site_and_a_route_apply_in_this_order() {
     let origin = Origin::start("app");
     origin.set(|origin| origin.status = 404);
