@@ -47,6 +47,7 @@ pub(super) struct Queue {
     /// The capacity that no client has used lately.
     spare: Amount,
     line: Lane,
+    standing_queue: StandingQueue,
     clients: BTreeMap<IpAddr, Client>,
     /// The clients whose share is used beyond the position, by where that ends.
     backlog: BTreeSet<(Amount, IpAddr)>,
@@ -105,6 +106,37 @@ impl Lane {
         self.urgent_end = urgent_end;
         self.skipped += amount;
         Amount::MIN
+    }
+}
+
+/// Finds the part of the line's queue that never drains, as after a stall. The shares fill the line
+/// as fast as it empties, and a client whose only piece waits there leaves its share to others.
+#[derive(Debug, Default)]
+struct StandingQueue {
+    /// The line's position at which the present observation ends.
+    observed_until: Amount,
+    least_excess: Amount,
+    /// The capacity that the shares go without, so that the queue drains.
+    debt: Amount,
+}
+
+impl StandingQueue {
+    /// Notes by how much the line's queue exceeds one piece for each client.
+    fn observe(&mut self, excess: Amount, line_position: Amount) {
+        self.least_excess = self.least_excess.min(excess);
+        if line_position >= self.observed_until {
+            self.debt = self.least_excess;
+            self.least_excess = excess;
+            // The observation outlasts the present queue and a burst of urgent pieces.
+            self.observed_until = line_position + excess + 2 * LINE_URGENT_LEAD;
+        }
+    }
+
+    /// Returns what the debt leaves of `capacity`.
+    fn deduct(&mut self, capacity: Amount) -> Amount {
+        let paid = self.debt.min(capacity);
+        self.debt -= paid;
+        capacity - paid
     }
 }
 
@@ -227,7 +259,12 @@ impl Queue {
         let capacity = amount_in(self.rates.total, elapsed);
         self.own_position += amount_in(self.rates.per_client, elapsed);
         self.line_position += capacity;
-        self.share_out(capacity);
+        let for_shares = self.standing_queue.deduct(capacity);
+        self.share_out(for_shares);
+
+        let queued = self.line.end.max(self.line_position) - self.line_position;
+        let usual = self.piece_bytes() as Amount * BYTE * self.backlog.len().max(1) as Amount;
+        self.standing_queue.observe((queued - usual).max(0), self.line_position);
     }
 
     /// Divides this capacity and the spare one among the clients that have a backlog.

@@ -127,6 +127,18 @@ fn sixteen_connections_get_what_one_gets() {
 }
 
 #[test]
+fn the_shares_are_even_again_after_a_stall() {
+    let connections = [vec![download(0); 16], vec![download(1)]].concat();
+    let mut simulation = Simulation::new(rates(RATE, 0), connections);
+    simulation.run(2);
+    simulation.now += SECOND / 2;
+    simulation.timers = (0..17).map(|index| (simulation.now, index)).collect();
+
+    simulation.run(2);
+    assert_near(&simulation.run(10), &[RATE / 2; 2]);
+}
+
+#[test]
 fn what_a_slow_client_leaves_goes_to_the_others() {
     let slow = Connection { speed: RATE / 20, ..download(0) };
     let got = Simulation::new(rates(RATE, 0), [slow, download(1), download(2)]).run(10);
