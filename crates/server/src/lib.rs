@@ -75,6 +75,7 @@ pub use key_sharing::{KeySharing, SharingError};
 pub use process::health_socket::{HealthError, query_health, serve_health};
 pub use process::shutdown::ShutdownOutcome;
 pub use process::state_dir::certificate_folder;
+pub use process::token_file::follow_token_file;
 pub use service::Service;
 pub use startup::error::StartError;
 pub use startup::handle::{Server, ServerHandle, run};

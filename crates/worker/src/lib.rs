@@ -25,6 +25,7 @@ mod token_file;
 pub mod udp_agents;
 
 pub use agent_listeners::{AgentIdentity, remote};
+pub use evenkeel_agent::RemoteEndpoint;
 pub use event_loop::{
     ReplySender, SocketKind, TunnelHandles, WorkerCommand, WorkerDeps, WorkerHandles, WorkerSocket,
     start,
@@ -34,7 +35,7 @@ pub use listen_addr::ListenAddr;
 pub use loads::WorkerLoads;
 pub use memory_trim::MemoryTrimmer;
 pub use successor::Successor;
-pub use token_file::ReadTextFile;
+pub use token_file::{ReadTextFile, TokenFiles};
 
 /// Users select the messages of workers with the log filter `evenkeel_server`.
 const LOG_TARGET: &str = "evenkeel_server::worker";

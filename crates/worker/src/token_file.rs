@@ -26,7 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The files that are being read, each by one thread for all listeners and workers. So a file
 /// system that hangs holds up no worker, and no other file.
 #[derive(Debug, Clone)]
-pub(crate) struct TokenFiles {
+pub struct TokenFiles {
     readers: Arc<Mutex<HashMap<PathBuf, Weak<TokenReader>>>>,
     read_file: ReadTextFile,
 }
@@ -35,13 +35,14 @@ pub(crate) struct TokenFiles {
 pub type ReadTextFile = fn(&Path, usize) -> io::Result<String>;
 
 impl TokenFiles {
-    pub(crate) fn new(read_file: ReadTextFile) -> Self {
+    /// Reads the files with `read_file`.
+    pub fn new(read_file: ReadTextFile) -> Self {
         Self { readers: Arc::default(), read_file }
     }
 
     /// Gives `remote` the token in this file for as long as any tunnel uses it. While there is
     /// none, it keeps its last one.
-    pub(crate) async fn follow(self, path: PathBuf, remote: rc::Weak<RemoteEndpoint>) {
+    pub async fn follow(self, path: PathBuf, remote: rc::Weak<RemoteEndpoint>) {
         while remote.strong_count() > 0 {
             if let Some((_reader, mut tokens)) = self.join(&path) {
                 while tokens.changed().await.is_ok() {

@@ -3,6 +3,8 @@
 mod stdio;
 
 use std::io;
+use std::path::PathBuf;
+use std::rc::Rc;
 
 use evenkeel_agent::{RemoteEndpoint, forward_connections, forward_datagrams};
 use evenkeel_config::Protocol;
@@ -47,11 +49,22 @@ pub(crate) fn run(args: &ForwardArgs) -> Result<Exit, CliError> {
         "forwarding {at} ({protocol}) to the endpoint {endpoint} at {}\n",
         agent.to.url
     ));
-    rt::run_worker(serve(socket, remote)).flatten().map_err(failed)?;
+    rt::run_worker(serve(socket, remote, token_file.as_ref().map(PathBuf::from)))
+        .flatten()
+        .map_err(failed)?;
     Ok(Exit::Ok)
 }
 
-async fn serve(socket: BoundSocket, remote: RemoteEndpoint) -> io::Result<()> {
+async fn serve(
+    socket: BoundSocket,
+    remote: RemoteEndpoint,
+    token_file: Option<PathBuf>,
+) -> io::Result<()> {
+    let remote = Rc::new(remote);
+    if let Some(path) = token_file {
+        rt::spawn_local(evenkeel_server::follow_token_file(path, Rc::downgrade(&remote)));
+    }
+
     let report = |what: &str| output::error(&format!("cannot reach the endpoint: {what}"));
     rt::spawn_local(evenkeel_server::serve_health());
     match socket {

@@ -15,3 +15,4 @@ pub(crate) mod shutdown;
 pub(crate) mod signals;
 pub(crate) mod state_dir;
 pub(crate) mod systemd;
+pub(crate) mod token_file;

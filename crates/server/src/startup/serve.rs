@@ -21,13 +21,13 @@ use tokio::runtime::Handle;
 use tracing::{info, warn};
 
 use crate::balancer::Balancer;
-use crate::config::loader::read_regular;
 use crate::lifecycle::{Lifecycle, Tasks};
 use crate::process::pid_file::PidFile;
 use crate::process::seed::seed;
 use crate::process::shutdown::{self, ShutdownOutcome};
 use crate::process::signals::{self, ShutdownSignal};
 use crate::process::systemd::ServiceManager;
+use crate::process::token_file::read_token_file;
 use crate::process::{capabilities, fd_limits};
 use crate::startup::error::StartError;
 use crate::startup::info::StartupInfo;
@@ -162,9 +162,7 @@ async fn assemble(
     let tickets = inherited.ticket_keys.take().map(SessionTickets::from).unwrap_or_default();
     let heartbeats: Vec<Arc<Heartbeat>> = (0..count).map(|_| Arc::default()).collect();
     let identity =
-        AgentIdentity::new(options.file.as_deref(), registry.own_key().clone(), |path, max| {
-            read_regular(path, max).map_err(std::io::Error::other)
-        });
+        AgentIdentity::new(options.file.as_deref(), registry.own_key().clone(), read_token_file);
     let deps = WorkerDeps {
         registry: Arc::clone(&registry),
         seed,

@@ -45,8 +45,7 @@ pub async fn dial(remote: &RemoteEndpoint, buffers: &BufferPool) -> Result<Strea
 
 /// Relays each client over its own connection to the endpoint, until dropped. If connecting fails,
 /// the client is reset and `report` gets the error.
-pub async fn forward_connections(listener: Listener, remote: RemoteEndpoint, report: fn(&str)) {
-    let remote = Rc::new(remote);
+pub async fn forward_connections(listener: Listener, remote: Rc<RemoteEndpoint>, report: fn(&str)) {
     let buffers = BufferPool::default();
     loop {
         let (client, _) = listener.accept(|error| report(&error.to_string())).await;
@@ -64,8 +63,11 @@ pub async fn forward_connections(listener: Listener, remote: RemoteEndpoint, rep
 
 /// Forwards the datagrams of all clients over one connection to the endpoint, and the replies back,
 /// until dropped. The connection is opened on demand; `report` gets any error.
-pub async fn forward_datagrams(socket: DatagramListener, remote: RemoteEndpoint, report: fn(&str)) {
-    let remote = Rc::new(remote);
+pub async fn forward_datagrams(
+    socket: DatagramListener,
+    remote: Rc<RemoteEndpoint>,
+    report: fn(&str),
+) {
     let buffers = BufferPool::default();
     let mut batch = Batch::new();
     let connect = |when: Instant| {
