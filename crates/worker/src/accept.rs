@@ -265,11 +265,12 @@ impl WorkerContext {
         arrival: Arrival,
         drain: DrainSignal,
     ) {
-        if let Some(ForwardedClient { admitted, client, pool, kind }) =
+        if let Some(ForwardedClient { admitted, client, pool, kind, watch }) =
             self.tunnel.serve(admitted, arrival, drain.clone()).await
         {
             let routed = Routed { pool, ahead: self.buffers.buffer(), kind };
-            self.tcp.serve_routed(routed, admitted, client, drain).await;
+            let serving = self.tcp.serve_routed(routed, admitted, client, drain);
+            rt::either(serving, Box::pin(watch.revoked())).await;
         }
     }
 

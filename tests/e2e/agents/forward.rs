@@ -82,6 +82,48 @@ fn forward_relays_standard_input_and_output_with_a_token_file() {
     assert!(output.stdout == format!("a\n{sent}").as_bytes());
 }
 
+/// A connection to an echo server, if the balancer admits it.
+fn session(local: SocketAddr) -> Option<TcpStream> {
+    let mut stream = TcpStream::connect(local).ok()?;
+    stream.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+    stream.read_exact(&mut [0; 2]).ok()?;
+    Some(stream)
+}
+
+#[test]
+fn forward_follows_its_token_file_and_a_revoked_token_ends_its_sessions() {
+    let dir = TempDir::new();
+    let [old, new] = ["old", "new"]
+        .map(|name| dir.write(name, &format!("the-{name}-token-is-long-enough-for-a-listener")));
+    let config = |tokens: String| {
+        let keys = format!("tunnel = {{ forward = true, tokens = [{tokens}] }}");
+        format!("[pool.app]\ndiscover.agents = 'shop'\n{}", listener(&keys))
+    };
+    let balancer = start(config(format!("{{ file = {old:?} }}, {{ file = {new:?} }}")));
+    let options = format!("--connect {} --token-file", port(&balancer));
+    let server = ScriptedServer::echo("a");
+    let _agent = spawn(&format!("agent tcp shop {server} {options} {}", new.display()));
+    wait_until("the agent", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 1);
+
+    let own = dir.path().join("own");
+    std::fs::copy(&old, &own).unwrap();
+    let [(_renewing, renewing), (_other, other)] = [&own, &new].map(|token| {
+        let running = spawn(&format!("forward tcp 0 shop {options} {}", token.display()));
+        let line = running.wait_stderr("forwarding", WAIT_TIMEOUT).unwrap();
+        (running, line.split(' ').nth(1).unwrap().parse::<SocketAddr>().unwrap())
+    });
+    let mut revoked = session(renewing).unwrap();
+    let mut kept = session(other).unwrap();
+
+    balancer.reload(config(format!("{{ file = {new:?} }}")));
+    assert_eq!(revoked.read(&mut [0]).unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+    assert!(session(renewing).is_none());
+    std::fs::copy(&new, &own).unwrap();
+    wait_until("the new token", WAIT_TIMEOUT, || session(renewing).is_some());
+    kept.write_all(b"x").unwrap();
+    kept.read_exact(&mut [0]).unwrap();
+}
+
 #[test]
 fn forward_relays_datagrams() {
     let server = EchoServer::start("a");

@@ -166,6 +166,13 @@ pub(crate) fn authorize(
     }
 }
 
+/// The listener's service, if it accepts agents or, with `is_client`, the clients of `forward`.
+pub(crate) fn service_for(view: &ListenerView, is_client: bool) -> Option<&TunnelService> {
+    let service = view.config.tunnel()?;
+    let is_accepted = if is_client { service.forwards } else { service.accepts_agents };
+    is_accepted.then_some(service)
+}
+
 /// Requests newer keys, if they might verify a token that was rejected for this reason.
 pub(crate) fn refresh_keys(
     credentials: &Credentials,

@@ -2,14 +2,16 @@
 //! process](evenkeel_state::OldAgents).
 //!
 //! A record has one line each for the connection's ID, the listener, the agent's address and the
-//! endpoint, and then the credentials.
+//! endpoint, and then the credentials. The endpoint of a `forward` client follows its path.
 
 use std::collections::{HashMap, HashSet};
 
 use evenkeel_state::{AdmittedConnection, OldAgents, Snapshot};
-use evenkeel_types::{PoolName, Reason};
+use evenkeel_tunnel_transport::FORWARD_PATH;
+use evenkeel_types::Reason;
 
-use crate::authorize::{Credentials, Permission, authorize};
+use crate::authorize::{Credentials, Permission, authorize, service_for};
+use crate::handshake::AcceptedHandshake;
 
 /// The serving process's side. It remembers permissions, so that a signature is verified again only
 /// if the keys have changed.
@@ -24,6 +26,8 @@ impl OldAgentChecker {
         let listener = lines.next()?;
         let client = lines.next()?.parse().ok();
         let endpoint = lines.next()?;
+        let is_client = endpoint.starts_with(FORWARD_PATH);
+        let endpoint = endpoint.trim_start_matches(FORWARD_PATH);
         let credentials = Credentials::from_lines(lines);
 
         // If its listener is gone, it may have been renamed.
@@ -33,10 +37,7 @@ impl OldAgentChecker {
         };
         let mut reason = Reason::NoRoute;
         for view in views {
-            let Some(service) = view.config.tunnel().filter(|service| service.accepts_agents)
-            else {
-                continue;
-            };
+            let Some(service) = service_for(view, is_client) else { continue };
             if !view.config.access.admits(client) {
                 reason = Reason::AddressDenied;
                 continue;
@@ -50,6 +51,9 @@ impl OldAgentChecker {
                 }
                 Err(rejection) => rejection.reason,
             };
+            if is_client && reason == Reason::TokenExpired {
+                return None;
+            }
             // The keys may yet arrive, but they cannot restore a static token.
             if reason == Reason::KeysMissing && before.is_none_or(Permission::is_signed) {
                 return None;
@@ -72,10 +76,16 @@ pub(crate) struct OldAgentListing<'l> {
 
 impl OldAgentListing<'_> {
     /// Updates the record. Returns why the agent was revoked, if it was.
-    pub(crate) fn report(&self, endpoint: &PoolName, credentials: &Credentials) -> Option<Reason> {
+    pub(crate) fn report(
+        &self,
+        handshake: &AcceptedHandshake,
+        credentials: &Credentials,
+    ) -> Option<Reason> {
         let listener = &self.open.view.config.name;
         let client = self.open.live.client.ip().map(|ip| ip.to_string()).unwrap_or_default();
-        let record = format!("{listener}\n{client}\n{endpoint}\n{}", credentials.to_lines());
+        let path = if handshake.forward.is_some() { FORWARD_PATH } else { "" };
+        let endpoint = &handshake.endpoint;
+        let record = format!("{listener}\n{client}\n{path}{endpoint}\n{}", credentials.to_lines());
         self.agents.report(self.open.live.id().to_string(), record)
     }
 }

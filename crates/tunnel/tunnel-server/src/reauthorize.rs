@@ -5,7 +5,7 @@ use std::sync::Arc;
 use evenkeel_state::{AdmittedConnection, CachedView, KeyRefresh, Worker};
 use evenkeel_types::{ListenerName, Reason};
 
-use crate::authorize::{Credentials, Permission, authorize, refresh_keys};
+use crate::authorize::{Credentials, Permission, authorize, refresh_keys, service_for};
 use crate::handshake::AcceptedHandshake;
 
 /// The state with which an agent was last authorized.
@@ -127,8 +127,7 @@ impl Reauthorizer {
         if !self.view.config.access.admits(open.live.client.ip()) {
             return Some(Reason::AddressDenied);
         }
-        let Some(service) = self.view.config.tunnel().filter(|service| service.accepts_agents)
-        else {
+        let Some(service) = service_for(&self.view, handshake.forward.is_some()) else {
             return Some(Reason::NoRoute);
         };
         let credentials = self.credentials(handshake);

@@ -35,6 +35,7 @@ use crate::queue_limit::QueueLimiter;
 use crate::reauthorize::Reauthorizer;
 use crate::rejection::Rejection;
 use crate::rejection_log::describe_agent;
+use crate::revocation::RevocationWatch;
 use crate::token_renewal::TokenRenewals;
 
 /// From the connection to the end of the handshake.
@@ -75,6 +76,8 @@ pub struct ForwardedClient {
     pub pool: Arc<Pool>,
     /// The traffic that the client has.
     pub kind: AgentKind,
+    /// Tells when the connection must end.
+    pub watch: Box<RevocationWatch>,
 }
 
 /// Serves one agent from its first byte to its last, unless it turns out to be a client.
@@ -92,12 +95,25 @@ pub(crate) async fn serve(
     let handshake = Box::pin(read_handshake(&agent, &mut received, &open, &local_agents));
     let handshake_result = match rt::timeout(HANDSHAKE_TIMEOUT, handshake).await {
         None => Err(Rejection::new(Reason::HeaderTimeout, "the handshake took too long")),
-        Some(Ok(ref greeting @ AcceptedHandshake { forward: Some(ref pool), .. })) => {
+        Some(Ok(handshake)) if let Some(pool) = handshake.forward.clone() => {
             // If this fails, so does what follows.
-            send(&agent, &greeting.response()).await;
-            let client = upgraded_stream(agent, greeting.framing(), received);
-            let pool = Arc::clone(pool);
-            return Some(ForwardedClient { admitted: open, client, pool, kind: greeting.kind });
+            send(&agent, &handshake.response()).await;
+            let client = upgraded_stream(agent, handshake.framing(), received);
+            let kind = handshake.kind;
+            let watch = RevocationWatch {
+                local_agents,
+                open: open.clone_detached(),
+                handshake,
+                via,
+                drain,
+            };
+            return Some(ForwardedClient {
+                admitted: open,
+                client,
+                pool,
+                kind,
+                watch: Box::new(watch),
+            });
         }
         Some(handshake_result) => handshake_result,
     };
@@ -320,7 +336,7 @@ impl AgentSession {
                 let agents = &local_agents.registry().tunnels().old_agents;
                 let listing =
                     listing.get_or_insert_with(|| OldAgentListing { agents, open: &self.open });
-                listing.report(&handshake.endpoint, reauthorizer.borrow().credentials(handshake))
+                listing.report(handshake, reauthorizer.borrow().credentials(handshake))
             } else if is_due {
                 // Use the work limiter, since all agents are due at once. Boxed, since this is
                 // rare.
