@@ -53,15 +53,18 @@ impl HookRunner {
 
     /// Runs `on_change` with the latest role until it succeeds. Only one runs at a time, so the
     /// last to finish had the current role. Notifies `outdated` if a run for the active role ends
-    /// after that role was lost.
+    /// after that role was lost. `claim_error` is set from the second failed run for the active role
+    /// until one succeeds.
     pub(crate) async fn run_on_change(
         &self,
         configs: ConfigReceiver,
         mut roles: watch::Receiver<RouterRole>,
         outdated: &Notify,
+        claim_error: watch::Sender<Option<String>>,
     ) {
         while roles.changed().await.is_ok() {
             let mut pause = HOOK_BACKOFF.first;
+            let mut has_claim_failed = false;
             loop {
                 let router = Arc::clone(&configs.borrow());
                 let role = *roles.borrow_and_update();
@@ -75,6 +78,11 @@ impl HookRunner {
                 if was_active && *roles.borrow() != RouterRole::Active {
                     outdated.notify_one();
                 }
+                if was_active && (outcome.is_ok() || has_claim_failed) {
+                    let error = outcome.as_ref().err();
+                    claim_error.send_replace(error.map(|error| format!("on_change: {error}")));
+                }
+                has_claim_failed = was_active && outcome.is_err();
                 let Err(error) = outcome else { break };
                 warn!(
                     "vrrp {}: on_change has failed for {role}, and is tried again: {error}",

@@ -52,6 +52,8 @@ pub(crate) struct RouterNode {
     warnings: Warnings,
     /// Why `check` fails.
     check_error: watch::Sender<Option<String>>,
+    /// Why `on_change` could not make this machine active.
+    claim_error: watch::Sender<Option<String>>,
     reachability: watch::Sender<Reachability>,
     test_demand: watch::Sender<TestDemand>,
     /// For `reception`: where the node is attached, and the sender of the latest advertisement.
@@ -131,6 +133,7 @@ impl RouterNode {
             router,
             live,
             check_error: watch::Sender::new(None),
+            claim_error: watch::Sender::new(None),
             reachability: watch::Sender::default(),
             test_demand: watch::Sender::default(),
             station: watch::Sender::default(),
@@ -165,11 +168,17 @@ impl RouterNode {
             self.roles.subscribe(),
             self.reception.clone(),
         );
+        let on_change = programs.run_on_change(
+            self.configs.clone(),
+            self.roles.subscribe(),
+            &outdated,
+            self.claim_error.clone(),
+        );
         tokio::select! {
             _ = monitor => {}
             _ = reception => {}
             _ = programs.check(self.configs.clone(), self.check_error.clone()) => {}
-            () = programs.run_on_change(self.configs.clone(), self.roles.subscribe(), &outdated) => {}
+            () = on_change => {}
             () = self.stay_attached(is_active) => {}
         }
     }
@@ -264,6 +273,7 @@ impl RouterNode {
         let mut changes = self.registry.subscribe();
         let mut stalled = self.registry.process_stats().stalled.subscribe();
         let mut check_error = self.check_error.subscribe();
+        let mut claim_error = self.claim_error.subscribe();
         let mut reachability = self.reachability.subscribe();
         let mut reception = self.reception.subscribe();
         let mut renewal = interval(ADDRESS_RENEW_INTERVAL);
@@ -285,6 +295,7 @@ impl RouterNode {
                 _ = changes.changed() => Input::Fitness,
                 _ = stalled.changed() => Input::Fitness,
                 _ = check_error.changed() => Input::Fitness,
+                _ = claim_error.changed() => Input::Fitness,
                 _ = reachability.changed() => Input::Fitness,
                 _ = reception.changed() => Input::Fitness,
                 () = self.live.give_up.notified() => Input::GiveUp,

@@ -38,6 +38,20 @@ fn failed_check_moves_the_address_and_the_hook_is_retried_until_it_succeeds() {
 }
 
 #[test]
+fn a_machine_whose_hook_cannot_claim_the_address_leaves_it_to_the_other() {
+    let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
+    let a = lan.start(0, "a", "priority = 200\non_change = ['test', '{role}', '!=', 'active']");
+    wait_until("the fault to be shown", WAIT_TIMEOUT, || {
+        router(&a).fault.is_some_and(|error| error.starts_with("on_change: "))
+    });
+
+    let b = lan.start(1, "b", "priority = 100");
+    wait_until("the address to move", 3 * WAIT_TIMEOUT, || {
+        router(&b).role == "active" && router(&a).role == "backup"
+    });
+}
+
+#[test]
 #[ignore = "needs curl"]
 fn a_stalled_worker_moves_the_address() {
     need!("curl");

@@ -26,7 +26,8 @@ impl RouterNode {
         if !self.router.check.is_empty() {
             tally.checks.count(self.check_error.borrow().is_none());
         }
-        if fitness::missing_certificate(&snapshot).is_some() {
+        if fitness::missing_certificate(&snapshot).is_some() || self.claim_error.borrow().is_some()
+        {
             tally.checks.count(false);
         }
 
@@ -73,6 +74,7 @@ impl RouterNode {
 
         fitness::unfit_reason(&self.registry)
             .or_else(|| self.check_error.borrow().clone())
+            .or_else(|| self.claim_error.borrow().clone())
             .or_else(|| fitness::missing_certificate(&self.registry.snapshot()))
             .or_else(|| fitness::pool_shortage(&self.router, &self.registry.snapshot()))
             .or_else(|| self.reachability.borrow().error.clone())
