@@ -40,6 +40,7 @@ pub(super) fn translate(site: &Site<'_>, draft: &mut DraftConfig) -> Result<(), 
         listener.table.share_response_timeout(routes);
         draft.listen(listener);
     }
+    sites::distinguish(&mut draft.listeners);
     Ok(())
 }
 
@@ -142,7 +143,6 @@ impl<'l> Socket<'l> {
             evaluate().unwrap_or_else(|rejection| rejection)
         };
 
-        let Connection { is_tls, port, .. } = self.connection();
         if site.top.is("http") && !self.addresses.iter().any(|own| own.starts_with("unix:")) {
             let mut of_server = |server, when| {
                 let mut depends_on_host = false;
@@ -155,7 +155,6 @@ impl<'l> Socket<'l> {
             };
             if let Some(found) = sites::of_servers(&self.servers, self.default, &mut of_server)? {
                 (listener.sites, listener.routes) = found;
-                sites::distinguish(&mut listener.sites, is_tls, port, draft);
                 return Ok(());
             }
         }

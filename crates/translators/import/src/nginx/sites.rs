@@ -5,7 +5,7 @@ use std::rc::Rc;
 
 use evenkeel_route::HostPattern;
 
-use crate::draft::DraftConfig;
+use crate::draft::Listener;
 use crate::request_set::{Field, RequestSet};
 use crate::routes::{MAX_ORDER, Route};
 use crate::site::{self, Site, host_pattern};
@@ -99,20 +99,25 @@ fn routes_of_host<'l>(
     Ok((has_one_host && !rewrites_past_rules(&found.routes)).then_some(found))
 }
 
-/// Gives each site a header and a name that no earlier listener has used.
-pub(super) fn distinguish(sites: &mut [Site], is_tls: bool, port: &str, draft: &DraftConfig) {
-    let earlier = draft.listeners.iter().flat_map(|listener| &listener.sites);
-    let (hosts, headers): (BTreeSet<_>, BTreeSet<_>) =
-        earlier.map(|site| (&site.hosts[0], &site.header)).unzip();
+/// Gives the further sites of a host another header and name. The site with TLS keeps the host's.
+pub(super) fn distinguish(listeners: &mut [Listener]) {
+    let mut listeners: Vec<_> = listeners.iter_mut().collect();
+    listeners.sort_by_key(|listener| listener.certificates.is_empty());
 
-    for site in sites.iter_mut().filter(|site| hosts.contains(&site.hosts[0])) {
-        let host = &site.hosts[0];
-        let scheme = if is_tls { "https" } else { "http" };
-
-        site.name = Some(format!("{}_{port}", host.replace('*', "_")));
-        site.header = format!("{scheme}://{host}");
-        if headers.contains(&site.header) {
-            site.header = format!("{scheme}://{host}:{port}");
+    let mut headers = BTreeSet::new();
+    for listener in listeners {
+        let scheme = if listener.certificates.is_empty() { "http" } else { "https" };
+        let port = listener.binds[0].rsplit(':').next().unwrap_or_default();
+        for site in &mut listener.sites {
+            let host = &site.hosts[0];
+            if headers.contains(&site.header) {
+                site.name = Some(format!("{}_{port}", host.replace('*', "_")));
+                site.header = format!("{scheme}://{host}");
+            }
+            if headers.contains(&site.header) {
+                site.header = format!("{scheme}://{host}:{port}");
+            }
+            headers.insert(site.header.clone());
         }
     }
 }

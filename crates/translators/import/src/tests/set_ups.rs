@@ -19,6 +19,18 @@ fn assert_has(toml: &str, wanted: &[&str]) {
 }
 
 #[test]
+fn the_server_with_tls_becomes_the_site_of_its_host() {
+    let toml = complete(
+        Nginx,
+        "http { ssl_certificate /a.pem; ssl_certificate_key /a.key;
+         server { listen 80; listen 443 ssl; return 404; }
+         server { listen 80; server_name a.test; return 301 https://$host$request_uri; }
+         server { listen 443 ssl; server_name a.test; location / { proxy_pass http://app:81; } } }",
+    );
+    assert_has(&toml, &["[site.\"a.test\"]\nlistener = \"https-443\"", "[site.\"http://a.test\"]"]);
+}
+
+#[test]
 fn servers_become_sites_and_shared_keys_are_written_once() {
     let types =
         (0..60).map(|number| format!("application/type{number} t{number};")).collect::<Vec<_>>();

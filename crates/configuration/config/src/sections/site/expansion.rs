@@ -237,16 +237,13 @@ impl<'s> Site<'s> {
         if host.is_wildcard() {
             reject(reader, SITE.redirect_from.name(), "a redirect cannot lead to a wildcard");
         }
-        if port.is_some() {
-            reject(
-                reader,
-                SITE.listener.name(),
-                "the listener decides on the scheme and the port, so write only the host",
-            );
-        }
 
         let (listener, port) = if reader.has(SITE.listener) {
             let listener = listeners.by_name(reader.text(SITE.listener)?, reader)?;
+            if port.is_some_and(|port| !listener.serves(port)) {
+                let advice = "the listener has another scheme or port, so write only the host";
+                reject(reader, SITE.listener.name(), advice);
+            }
             let port = listener.port();
             (listener, port)
         } else {

@@ -38,6 +38,12 @@ impl KnownListener {
         }
     }
 
+    /// Whether a site's header may name this port. The usual one stands for the scheme alone.
+    pub(super) fn serves(&self, port: Port) -> bool {
+        let is_usual = port == Port::HTTP || port == Port::HTTPS;
+        port.has_tls == self.has_tls && (is_usual || self.ports.contains(&port.number))
+    }
+
     fn of(listener: &NamedTable<'_, ListenerKeys>) -> Self {
         let reader = &listener.reader;
         let protocol = reader.item(LISTENER.protocol).and_then(|item| item.value.as_str());

@@ -68,6 +68,22 @@ fn sites_share_listeners_and_name_their_routes_and_pools() {
 }
 
 #[test]
+fn a_host_can_have_a_site_on_each_of_two_named_listeners() {
+    let config = good(
+        "
+        listener.plain = { bind = ':8080', protocol = 'http' }
+        listener.web = { bind = ':443', protocol = 'http', tls.automatic = true }
+        site.'a.localhost' = { targets = [], listener = 'web' }
+        site.'http://a.localhost' = { targets = [], listener = 'plain', name = 'old' }",
+    );
+
+    assert_eq!(
+        routes(&config),
+        ["plain old: host=a.localhost", "web a.localhost: host=a.localhost"]
+    );
+}
+
+#[test]
 fn configured_listeners_keep_their_other_uses() {
     let config = good(
         "
