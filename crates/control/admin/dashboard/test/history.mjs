@@ -166,6 +166,11 @@ async function doJobs({ page, open, press, dialog, agree }) {
     await field("Path to probe").fill("/");
   });
   assert.equal(await visit("192.0.2.1", "/", "a"), 200);
+  await edit("shop.localhost", async () => {
+    await field("Server addresses").fill(target);
+    await field("The servers use HTTPS with a self-signed certificate").uncheck();
+  });
+  assert.equal(await visit("192.0.2.1", "/", "a"), 200);
 
   // Saving would order a certificate from the real CA, so this ends with the plan.
   await press("Add a site");

@@ -142,6 +142,12 @@ export function targetSettings(text: string, keys: SiteKeys): string[] {
   return tables.flatMap(({ address, ...settings }) => Object.entries(settings).map(([key, value]) => `${address} has ${key} ${value}.`));
 }
 
+/** The checkbox turns TLS on and off, unless the site has further keys for it. */
+function targetTls(fields: Fields, keys?: SiteKeys): SiteKeys | null {
+  if (fields.unverified) return { verify: false };
+  return isTable(keys?.tls) && Object.keys(keys.tls).length > 1 ? { verify: null } : null;
+}
+
 /** The merge patch for what the user has changed. For a new site, that is all its keys. */
 export function patchOf(fields: Fields, keys?: SiteKeys): SiteKeys {
   const before = fieldsOf(keys);
@@ -160,7 +166,7 @@ export function patchOf(fields: Fields, keys?: SiteKeys): SiteKeys {
     const path = fields.health.trim();
     patch.health = path === "" ? null : isTable(keys?.health) ? { path } : path;
   }
-  if (used.includes("targets") && isEdited("unverified")) patch.tls = { verify: !fields.unverified };
+  if (used.includes("targets") && isEdited("unverified")) patch.tls = targetTls(fields, keys);
   if (isEdited("maintenance")) patch.maintenance = fields.maintenance ? true : null;
   if (used.includes("files") && isEdited("root")) patch.files = { root: fields.root.trim() };
   if (used.includes("php") && isEdited("php")) patch.php = fields.php.trim();
