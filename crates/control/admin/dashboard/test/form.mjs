@@ -14,6 +14,7 @@ async function addUsers({ balancer }) {
   writeFileSync(path("passwords"), `dora:${await hash("dora")}\n`);
   writeFileSync(path("sites/guarded.toml"), `[snippet.staff]
 basic_auth.hashes.sam = "${await hash("sam")}"
+deny = ["192.0.2.0/24", "198.51.100.0/24"]
 
 [site."http://staff.localhost:${balancer.port}"]
 snippets = "staff"
@@ -35,6 +36,12 @@ async function learnWhoLosesAccess({ balancer, edit, field, see, press, dialog, 
   await press("Remove the user sam");
   await press("Show the plan");
   await see("The site has the user sam from the snippet staff. Remove it there");
+  await cancel();
+
+  await edit("staff.localhost");
+  await field("Deny these networks").fill("192.0.2.0/24");
+  await press("Show the plan");
+  await see("The site denies 198.51.100.0/24 by the snippet staff. Remove it there");
   await cancel();
 
   await edit("file.localhost");

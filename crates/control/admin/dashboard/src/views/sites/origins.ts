@@ -11,7 +11,8 @@ export function notesOf(field: TextField, text: string, saved: SavedSite, runnin
   const notes: string[] = [];
 
   const origin = saved.effective[key]?.origin;
-  if (origin && shown !== fieldsOf(saved.keys)[field]) notes.push(`From ${origin}. If you change it, the site's file gets the whole value instead.`);
+  const effect = field === "deny" ? "The site's own entries are added." : "If you change it, the site's file gets the whole value instead.";
+  if (origin && shown !== fieldsOf(saved.keys)[field]) notes.push(`From ${origin}. ${effect}`);
   if (field === "targets") notes.push(...targetSettings(text, keys));
 
   // Variables, unsaved changes and edits that are not reloaded make the running site differ.
@@ -34,6 +35,14 @@ export function checkRemovals(patch: SiteKeys, fields: Fields, saved: SavedSite)
   const foreign = removed.find((name) => !Object.hasOwn(hashesOf(saved.keys), name));
   if (foreign !== undefined) {
     throw new ApiError("bad-input", `The site has the user ${foreign} from ${saved.effective[guardOf(keysInEffect(saved))]?.origin}. Remove it there, in the view Configuration.`);
+  }
+
+  // The lists `deny` of a site and of its snippets are joined.
+  const ownNetworks = words(fieldsOf(saved.keys).deny);
+  const inherited = words(fieldsOf(keysInEffect(saved)).deny).filter((network) => !ownNetworks.includes(network));
+  const network = inherited.find((one) => !words(fields.deny).includes(one));
+  if (network !== undefined) {
+    throw new ApiError("bad-input", `The site denies ${network} by ${saved.effective.deny?.origin}. Remove it there, in the view Configuration.`);
   }
 
   for (const [key, { origin }] of Object.entries(saved.effective)) {
