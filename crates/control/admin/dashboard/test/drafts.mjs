@@ -116,9 +116,11 @@ async function editUsersWhileAnotherOperatorDoes({ page, balancer, go, see, pres
 
   // The users move to a login page, are managed there, and move back.
   const guards = async () => Object.entries((await balancer.api("sites/shop.localhost")).keys).filter(([key]) => /login|basic_auth/.test(key));
+  await balancer.api("sites/shop.localhost", "PATCH", { route: [{ when: { path: "/hook" }, skip_guards: ["basic_auth"] }] });
   await press("Edit shop.localhost");
   await dialog.getByLabel("Ask on a login page").check();
   await saveAnyway();
+  assert.equal(await balancer.visit("shop.localhost", "/hook"), 200);
   assert.deepEqual((await guards()).map(([key, { headers }]) => [key, headers]), [["login", { "x-user": "sub" }]]);
   assert.equal(await balancer.visit("shop.localhost", "/", { accept: "text/html" }), 302);
 

@@ -19,7 +19,16 @@ export function withChosenGuard(patch: SiteKeys, fields: Fields, keys?: SiteKeys
   if (keys && to in keys) throw cannotMove(to);
 
   const { [from]: _, ...others } = patch;
-  return { ...others, ...(written !== undefined && { [from]: null }), [to]: to === "login" ? asLogin(table) : asPrompt(table) };
+  return { ...others, ...withExemptions(keys?.route, from, to), ...(written !== undefined && { [from]: null }), [to]: to === "login" ? asLogin(table) : asPrompt(table) };
+}
+
+/** The routes that skip one guard must skip its successor. */
+function withExemptions(routes: unknown, from: string, to: string): SiteKeys {
+  const skipped = (route: unknown): unknown[] => (isTable(route) ? [route.skip_guards].flat() : []);
+  if (!Array.isArray(routes) || !routes.some((route) => skipped(route).includes(from))) return {};
+
+  const renamed = (route: SiteKeys): SiteKeys => ({ ...route, skip_guards: skipped(route).map((guard) => (guard === from ? to : guard)) });
+  return { route: routes.map((route) => (skipped(route).includes(from) ? renamed(route) : route)) };
 }
 
 function asLogin({ user_header, realm: _, ...users }: SiteKeys): SiteKeys {
