@@ -218,6 +218,18 @@ fn a_response_to_credentials_without_a_lifetime_is_not_kept_for_validation() {
 }
 
 #[test]
+fn an_image_is_shared_only_if_a_request_without_a_cookie_has_got_it() {
+    let app = app();
+    let proxy = start(config(&app, "cache = true"));
+    let image = ["re-content-type: image/jpeg", "re-cache-control: max-age=600"];
+
+    get(&proxy, "/private", &[image[0], image[1], "cookie: sid=anna"]);
+    assert_eq!(get(&proxy, "/private", &["x-status: 403"]).status, 403);
+    get(&proxy, "/public", &image);
+    assert_eq!(get(&proxy, "/public", &["x-status: 403", "cookie: sid=anna"]).status, 200);
+}
+
+#[test]
 fn a_presigned_url_is_not_served_after_its_target_rejects_it() {
     let app = app();
     let proxy = start(config(&app, "cache.ttl = '1h'"));
