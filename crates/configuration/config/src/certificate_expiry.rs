@@ -34,12 +34,11 @@ pub fn expiries<'c>(
     };
     of_listeners.for_each(&mut check);
     of_clients.for_each(&mut check);
-    node_certificate(config).for_each(&mut check);
     warnings
 }
 
 impl Config {
-    /// The certificates that pools, their checks and agents present, with their files.
+    /// The certificates that pools, their checks, agents and the node present, with their files.
     pub fn client_certificates(
         &self,
     ) -> impl Iterator<Item = (&CertificateFiles, &Arc<ClientCertificate>)> {
@@ -48,18 +47,14 @@ impl Config {
             let agent = listener.agent.as_ref()?;
             Some((agent.certificate.as_ref()?, agent.to.tls.as_ref()?.client.certificate()?))
         });
-        pools.chain(agents)
+        let node = self.cluster.iter().filter_map(|cluster| match &cluster.key_source {
+            ClusterKeySource::Certificates { files, .. } => {
+                Some((files, cluster.keys.certificate.as_ref()?))
+            }
+            ClusterKeySource::Secrets(..) => None,
+        });
+        pools.chain(agents).chain(node)
     }
-}
-
-/// The certificate that this node shows to the others, with its file.
-fn node_certificate(config: &Config) -> impl Iterator<Item = (&str, &Certificate)> {
-    config.cluster.iter().filter_map(|cluster| match &cluster.key_source {
-        ClusterKeySource::Certificates { files, certificate, .. } => {
-            Some((files.cert.as_str(), &**certificate))
-        }
-        ClusterKeySource::Secrets(..) => None,
-    })
 }
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use rustls::crypto::{verify_tls13_signature, verify_tls13_signature_with_raw_key
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{AlwaysResolvesServerRawPublicKeys, ResolvesServerCert};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::sign::CertifiedKey;
 use rustls::version::TLS13;
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, ServerConfig,
@@ -25,6 +25,7 @@ use rustls::{
 use x509_parser::parse_x509_certificate;
 
 use crate::certificate::{Certificate, names};
+use crate::client_certificate::ClientCertificate;
 use crate::provider::PROVIDER;
 use crate::token::hmac;
 use crate::trust_store::TrustStore;
@@ -39,6 +40,8 @@ const PKCS8_PREFIX: &[u8] = b"\x30\x2e\x02\x01\x00\x30\x05\x06\x03\x2b\x65\x70\x
 pub struct ClusterKeys {
     own: Arc<[CertificateDer<'static>]>,
     verifier: Arc<NodeVerifier>,
+    /// What it presents, unless the keys are from a secret.
+    pub certificate: Option<Arc<ClientCertificate>>,
     /// For connections that it opens.
     pub client: Arc<ClientConfig>,
     /// For connections that it accepts.
@@ -73,7 +76,7 @@ impl ClusterKeys {
         }
         let client = Arc::new(AlwaysResolvesClientRawPublicKeys::new(Arc::clone(&own)));
         let server = Arc::new(AlwaysResolvesServerRawPublicKeys::new(Arc::clone(&own)));
-        Self::build(&own, NodeVerifier::Keys(verifier), client, server)
+        Self::build(&own, Arc::new(NodeVerifier::Keys(verifier)), client, server)
     }
 
     /// Presents the certificate `own`, and accepts nodes whose certificate is from these
@@ -89,25 +92,22 @@ impl ClusterKeys {
     ) -> Result<Self, NodeCertificateError> {
         let name = ServerName::try_from(name.to_owned())
             .map_err(|_| NodeCertificateError::Name(name.to_owned()))?;
-        let verifier = NodeVerifier::Certificates(authorities, name);
-        let (leaf, chain) =
-            own.key.cert.split_first().ok_or(NodeCertificateError::NoCertificate)?;
-        let middle = Duration::from_secs(own.not_before().midpoint(own.not_after()).unsigned_abs());
-        verifier
-            .check(leaf, chain, UnixTime::since_unix_epoch(middle))
-            .map_err(NodeCertificateError::Rejected)?;
-        let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.key)));
-        Self::build(&own.key, verifier, resolver.clone(), resolver)
-            .ok_or(NodeCertificateError::NoTls13)
+        let verifier = Arc::new(NodeVerifier::Certificates(authorities, name));
+        verifier.check_own(own)?;
+
+        let of_renewals = Arc::clone(&verifier);
+        let is_usable = move |renewed: &Certificate| of_renewals.check_own(renewed).is_ok();
+        let resolver = ClientCertificate::with_check(own.clone(), is_usable);
+        let keys = Self::build(&own.key, verifier, resolver.clone(), resolver.clone());
+        Ok(Self { certificate: Some(resolver), ..keys.ok_or(NodeCertificateError::NoTls13)? })
     }
 
     fn build(
         own: &CertifiedKey,
-        verifier: NodeVerifier,
+        verifier: Arc<NodeVerifier>,
         as_client: Arc<dyn ResolvesClientCert>,
         as_server: Arc<dyn ResolvesServerCert>,
     ) -> Option<Self> {
-        let verifier = Arc::new(verifier);
         let client = ClientConfig::builder_with_provider(Arc::clone(&PROVIDER))
             .with_protocol_versions(&[&TLS13])
             .ok()?;
@@ -125,6 +125,7 @@ impl ClusterKeys {
         Some(Self {
             own: own.cert.clone().into(),
             verifier,
+            certificate: None,
             client: Arc::new(client),
             server: Arc::new(server),
         })
@@ -166,6 +167,15 @@ enum NodeVerifier {
 }
 
 impl NodeVerifier {
+    /// Checks this node's certificate as the others will, whatever the date.
+    fn check_own(&self, own: &Certificate) -> Result<(), NodeCertificateError> {
+        let (leaf, chain) =
+            own.key.cert.split_first().ok_or(NodeCertificateError::NoCertificate)?;
+        let middle = Duration::from_secs(own.not_before().midpoint(own.not_after()).unsigned_abs());
+        self.check(leaf, chain, UnixTime::since_unix_epoch(middle))
+            .map_err(NodeCertificateError::Rejected)
+    }
+
     /// Every node is a server to the others, so it is verified as one, whichever side has
     /// connected.
     fn check(

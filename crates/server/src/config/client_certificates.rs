@@ -1,4 +1,4 @@
-//! Follows the certificates that pools and agents present, since they are renewed unattended.
+//! Follows the certificates that pools, agents and the node present, since they are renewed unattended.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -203,6 +203,29 @@ fn cluster_ca_rotates_under_load() {
 }
 
 #[test]
+fn a_node_presents_its_renewed_certificate_without_a_reload() {
+    let site = TestCluster::new();
+    let files = TempDir::new();
+    let authority = TestCa::new("ours");
+    let ca = files.write("ca", &authority.pem());
+    let own = files.path().join("own.pem");
+    authority.issue(&["nodes.test"]).write(&own);
+    let tls = format!("tls = {{ ca = {ca:?}, certificate = {own:?}, server_name = 'nodes.test' }}");
+    let _node = site.launch(site.config(0, "").replace("key.env = 'KEY'", &tls)).start();
+
+    let has_new_name = || {
+        let mut stream = Stream::connect(&site.cluster[0].addr().into(), LONG_TIMEOUT).unwrap();
+        stream.write_all(b"EVKL1 A\n").unwrap();
+        let client =
+            TlsClient::trusting(&authority).with_certificate(&authority.issue(&["nodes.test"]));
+        client.connect(stream, "renewed.test").is_ok()
+    };
+    assert!(!has_new_name());
+    authority.issue(&["nodes.test", "renewed.test"]).write(&own);
+    wait_until("the new certificate", LONG_TIMEOUT, has_new_name);
+}
+
+#[test]
 fn gossip_events_are_logged_only_on_request() {
     let site = TestCluster::new();
     let [first, _second] = site.nodes();

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use evenkeel_tls::{Certificate, ClusterKeys, TokenKey};
+use evenkeel_tls::{ClusterKeys, TokenKey};
 use evenkeel_types::{BindAddr, CongestionControl, NodeName, TargetAddr};
 
 use crate::sections::pool::tls_files::certificate;
@@ -136,7 +136,7 @@ section! {
 
 table! {
     /// Nodes authenticate each other with certificates (mutual TLS) instead of `cluster.key`. A
-    /// reload reads the files again.
+    /// renewed certificate is loaded by itself.
     CLUSTER_TLS: ClusterTlsKeys = "cluster.tls";
 
     /// Files with the authorities that issue the certificates of nodes.
@@ -163,8 +163,6 @@ pub enum ClusterKeySource {
         server_name: String,
         /// This node's files.
         files: CertificateFiles,
-        /// What they contain.
-        certificate: Box<Certificate>,
     },
 }
 
@@ -267,15 +265,7 @@ fn certificates(cluster: &Reader<'_, ClusterNodeKeys>) -> Option<(ClusterKeys, C
     });
     let ca =
         reader.entries(CLUSTER_TLS.ca).iter().filter_map(Item::text).map(str::to_owned).collect();
-    Some((
-        keys.ok()?,
-        ClusterKeySource::Certificates {
-            ca,
-            server_name: name?.to_owned(),
-            files,
-            certificate: Box::new(own?),
-        },
-    ))
+    Some((keys.ok()?, ClusterKeySource::Certificates { ca, server_name: name?.to_owned(), files }))
 }
 
 /// A share above zero, or the key's default.
