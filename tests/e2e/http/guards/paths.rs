@@ -1,6 +1,6 @@
 //! Routes, guards, services and files agree on what a path means.
 
-use evenkeel_testkit::{Config, Origin, TempDir};
+use evenkeel_testkit::{Client, Config, Origin, TempDir};
 
 use super::helpers::{PASSWORD, USERS, get, with_routes};
 use crate::support::start;
@@ -21,6 +21,20 @@ fn a_path_cannot_climb_out_of_the_route_to_its_pool() {
         assert_eq!(get(&proxy, "/app/a%2Fb;c", &[]).status, 200);
     }
     assert_eq!(inner.journal().len(), 3);
+}
+
+#[test]
+fn the_route_for_other_hosts_is_no_rule_of_a_site() {
+    let origin = Origin::start("a");
+    let config = Config::http()
+        .target(&origin)
+        .route("host = 'a.test'", "pool = 'app'")
+        .route("path = '/**'", "redirect.to = 'https://{host}'");
+    let proxy = start(config);
+
+    let mut client = Client::connect(proxy.web());
+    client.send("GET /img/a%2F..%2Fb.png HTTP/1.1\r\nhost: a.test\r\n\r\n");
+    assert_eq!(client.response("GET").status, 200);
 }
 
 #[test]

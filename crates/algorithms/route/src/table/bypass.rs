@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use evenkeel_types::Reason;
 
 use super::RouteTable;
+use crate::RouteConditions;
 use crate::conditions::Request;
 use crate::path::RequestPath;
 use crate::path::canonical::lenient_variant;
@@ -69,11 +70,16 @@ impl RouteTable {
             others.push(self.route(&VariantRequest::new(request, &literal), &is_bypass)?);
         } else {
             // It may stand for any path.
-            let mut is_always_routed = false;
+            let takes_all =
+                |route: &RouteConditions| route.constraints.is_empty() && route.matches_any_path();
+            // Of two routes for all paths, the same one wins for each path.
+            let outranks_catch_alls = taken.is_some_and(|index| takes_all(&self.routes[index]));
+            let mut is_always_routed = outranks_catch_alls;
             for (index, route) in self.routes.iter().enumerate() {
-                if route.matches_apart_from_path(request) {
+                let is_outranked = outranks_catch_alls && takes_all(route);
+                if !is_outranked && route.matches_apart_from_path(request) {
                     others.push(Some(index));
-                    is_always_routed |= route.constraints.is_empty() && route.matches_any_path();
+                    is_always_routed |= takes_all(route);
                 }
             }
             others.extend((!is_always_routed).then_some(None));
