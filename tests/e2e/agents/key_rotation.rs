@@ -9,11 +9,13 @@ use crate::real::http::jwks::{Issuer, KEY_WAIT, token_of_key, wait_keys};
 use crate::support::start;
 
 const AGENT_PATH: &str = "/piko/v1/upstream/shop";
+/// The issuer's tokens list no endpoints.
+const ANY_ENDPOINT: &str = "tunnel.require_endpoints = false";
 
 fn start_balancer(issuer: &Issuer) -> Evenkeel {
     let jwt = format!("jwt.jwks = '{}'", issuer.url("/keys"));
     let tenant = format!("tunnel.tenant = [{{ id = 'acme', {jwt}, endpoints = 'shop' }}]");
-    let agents = listener(&format!("{jwt}\n{tenant}\ntunnel.forward = true"));
+    let agents = listener(&format!("{jwt}\n{tenant}\ntunnel.forward = true\n{ANY_ENDPOINT}"));
     let balancer = start(Config::http().pool("discover.agents = 'shop'").append(agents));
     wait_keys(&balancer, "agents");
     balancer
