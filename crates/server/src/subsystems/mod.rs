@@ -106,13 +106,8 @@ pub(crate) async fn create(
     fleet.share_pool_states().await?;
     let orders = Arc::new(orders::OrderStore::new(balancer, fleet.node(), options.takes_over));
     orders.restore(!is_starting).await?;
-    let admin = admin::Admin::new(
-        own(),
-        Arc::clone(&deployer),
-        fleet.node(),
-        Arc::clone(&orders),
-        with.admin,
-    );
+    let admin =
+        admin::Admin::new(own(), deployer.clone(), fleet.node(), orders.clone(), with.admin);
     let api = admin.api();
     Ok(vec![
         Box::new(Capabilities),
