@@ -1,6 +1,8 @@
 //! Bodies that wait in memory or in a file.
 
-use evenkeel_testkit::{Config, Origin, WAIT_TIMEOUT, need, wait_until};
+use std::io::Write;
+
+use evenkeel_testkit::{Config, Origin, ScriptedServer, WAIT_TIMEOUT, need, wait_until};
 
 use super::*;
 
@@ -71,6 +73,27 @@ fn a_response_that_cannot_be_stored_waits_for_its_client() {
     let mut client = send(&proxy, "GET /large.php", "", b"");
     assert!(proxy.wait_stderr("cannot buffer a body", WAIT_TIMEOUT).is_some());
     assert_eq!(client.response("GET").body.len(), 30_000_000);
+}
+
+#[test]
+fn a_slow_download_leaves_room_for_uploads() {
+    let origin = Origin::start("a");
+    let files = ScriptedServer::start(|connection| {
+        let mut reader = connection.into_reader();
+        reader.head().unwrap();
+        let head = b"HTTP/1.1 200 OK\r\ncontent-length: 30000000\r\n\r\n";
+        let _ = reader.stream().write_all(&[&head[..], &vec![0; 30_000_000]].concat());
+    });
+    let config = Config::http()
+        .target(&origin)
+        .add_pool("files", [&files], "")
+        .route("path = '/large'", "pool = 'files'\nbuffer = true")
+        .route("path = '/**'", "pool = 'app'\nbuffer = true");
+    let proxy = start(config.append("[buffers]\nmax_bytes = '4MiB'"));
+
+    let _downloader = send(&proxy, "GET /large", "", b"");
+    assert!(proxy.wait_stderr("cannot buffer a body", WAIT_TIMEOUT).is_some());
+    assert_eq!(put_chunked(&proxy, &pattern(500_000)).status, 200);
 }
 
 #[test]

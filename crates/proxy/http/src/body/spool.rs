@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 
 use evenkeel_disk::{Spool, SpoolLimits};
 use evenkeel_http1::Head;
-use evenkeel_net::Buffer;
+use evenkeel_net::{Buffer, Direction};
 use evenkeel_state::{Limit, Worker};
 use evenkeel_types::Reason;
 use tracing::warn;
@@ -58,16 +58,18 @@ impl SpooledBody {
 
     pub(crate) fn new(
         decoder: BodyDecoder,
+        direction: Direction,
         max_bytes: u64,
         worker: &Rc<Worker>,
         budget: Rc<LogBudget>,
     ) -> Self {
         let storage = &worker.config().buffers;
-        let limits = SpoolLimits {
-            folder: storage.folder.clone(),
-            max_bytes,
-            max_total_bytes: storage.max_bytes,
+        // A response can do without its buffer, and a request cannot.
+        let max_total_bytes = match direction {
+            Direction::Upload => storage.max_bytes,
+            Direction::Download => storage.max_bytes / 4 * 3,
         };
+        let limits = SpoolLimits { folder: storage.folder.clone(), max_bytes, max_total_bytes };
         Self {
             spool: RefCell::new(Spool::new(limits)),
             reader: RefCell::new(BodyReader::new(decoder, 0)),

@@ -102,8 +102,8 @@ impl Exchange<'_> {
         }
 
         let limits = request_limits(&self.view.http.settings);
-        let body = self
-            .spool(self.client.transport.decoder(self.request.framing, &limits, false), max_bytes);
+        let decoder = self.client.transport.decoder(self.request.framing, &limits, false);
+        let body = self.spool(decoder, Direction::Upload, max_bytes);
         let mut limit = throttle(self.chain(), Direction::Upload, || self.client_addr());
         self.request.filter_state.is_body_charged = true;
         loop {
@@ -153,7 +153,7 @@ impl Exchange<'_> {
         pool: &mut PoolSource<'_>,
         max_bytes: u64,
     ) -> ConnectionNext {
-        let body = self.spool(pool.decoder(response.framing), max_bytes);
+        let body = self.spool(pool.decoder(response.framing), Direction::Download, max_bytes);
         pool.lease.set_awaits_head(false);
         self.stats.origin = Some(NotedOrigin::Target(Arc::clone(pool.lease.target())));
         if response.is_close_delimited() {
@@ -196,7 +196,7 @@ impl Exchange<'_> {
         source: &mut ResponseBody<'_>,
         max_bytes: u64,
     ) -> ConnectionNext {
-        let body = self.spool(source.decoder(response.framing), max_bytes);
+        let body = self.spool(source.decoder(response.framing), Direction::Download, max_bytes);
         let fill = |cx: &mut Context<'_>| {
             match ready!(body.poll_fill(cx, &mut source.body())) {
                 Ok(Filled::Part | Filled::Full) => return Poll::Pending,
@@ -235,7 +235,13 @@ impl Exchange<'_> {
         .await
     }
 
-    fn spool(&self, decoder: BodyDecoder, max_bytes: u64) -> SpooledBody {
-        SpooledBody::new(decoder, max_bytes, &self.admitted.worker, self.shared.state.get())
+    fn spool(&self, decoder: BodyDecoder, direction: Direction, max_bytes: u64) -> SpooledBody {
+        SpooledBody::new(
+            decoder,
+            direction,
+            max_bytes,
+            &self.admitted.worker,
+            self.shared.state.get(),
+        )
     }
 }
