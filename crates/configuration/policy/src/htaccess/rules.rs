@@ -65,70 +65,15 @@ struct Directives {
 impl Htaccess {
     /// Understands the usual ways to close a folder in Apache 2.2 and 2.4.
     pub fn parse(text: &str) -> Self {
-        let mut found = None;
-        let mut by_scope = BTreeMap::<Option<Protects>, Directives>::new();
-        let mut sections: Vec<Section> = Vec::new();
-        let mut has_condition = false;
-        let mut rules = Self::default();
-        // The names that the open `<Files>` or `<FilesMatch>` is for.
-        let mut names = None;
-
+        let mut parser = Parser::default();
         for line in text.to_ascii_lowercase().lines() {
             let line = line.replace(['"', '\'', '>'], " ");
-            let words: Vec<_> = line.split_whitespace().collect();
-            let scopes = sections.iter().map(|section| section.scope);
-            let scope = scopes.min().unwrap_or(Some(Protects::Everything));
-            let is_conditional = sections.iter().any(|section| section.is_conditional);
-            let directives = by_scope.entry(scope).or_default();
-
-            match words[..] {
-                [end, ..] if end.starts_with("</") => {
-                    sections.pop();
-                    if end.starts_with("</files") {
-                        names = None;
-                    }
-                }
-                ["<files" | "<filesmatch", .., pattern] => {
-                    let is_regex = words[0] == "<filesmatch" || words.contains(&"~");
-                    names =
-                        Some(if is_regex { pattern.to_owned() } else { regex_of_glob(pattern) });
-                    sections.push(Section { scope: scope_of(pattern), is_conditional: false });
-                }
-                [begin, ..] if begin.starts_with('<') => sections.push(Section::of(&words)),
-                ["allow", "from", "all"] | ["require", "all", "granted"] if !is_conditional => {
-                    if scope == Some(Protects::Everything) {
-                        rules.grants_all = true;
-                        directives.allows_all |= words[0] == "allow";
-                    } else {
-                        rules.allowed_names.extend(names.clone());
-                    }
-                }
-                ["order", ref order @ ..] => {
-                    directives.denies_by_default = order.concat() != "deny,allow";
-                }
-                ["deny", "from", "all"] => directives.denies_all = true,
-                ["satisfy", "any"] => directives.satisfies_any = true,
-                ["require", "not" | "method", ..] | ["require", "all", "granted"] => {}
-                ["require", ..] => directives.has_requirement = true,
-                ["php_flag" | "php_admin_flag", "engine", "off" | "0"] => {
-                    found = found.max(Some(Protects::Scripts));
-                }
-                ["redirectmatch", "403" | "404", pattern] => {
-                    found = found.max(scope.min(scope_of(pattern)));
-                }
-                ["rewriterule", pattern, _, flags] if !has_condition && is_forbidding(flags) => {
-                    found = found.max(scope.min(scope_of(pattern)));
-                }
-                _ => {}
-            }
-
-            if let [name @ ("rewritecond" | "rewriterule"), ..] = words[..] {
-                has_condition = name == "rewritecond";
-            }
+            parser.read(&line.split_whitespace().collect::<Vec<_>>());
         }
 
-        let closed = by_scope.iter().filter(|(_, directives)| directives.closes());
-        let found = closed.fold(found, |found, (scope, _)| found.max(*scope));
+        let Parser { found, groups, rules, .. } = parser;
+        let closed = groups.iter().filter(|(_, directives)| directives.closes());
+        let found = closed.fold(found, |found, ((scope, _), _)| found.max(*scope));
         let has_exception = !rules.allowed_names.is_empty();
         Self {
             protects: if has_exception { found.min(Some(Protects::MostFiles)) } else { found },
@@ -137,21 +82,118 @@ impl Htaccess {
     }
 }
 
+#[derive(Default)]
+struct Parser {
+    rules: Htaccess,
+    /// What the directives protect that depend on no others.
+    found: Option<Protects>,
+    /// The other directives, by their scope and by the names of their section for files.
+    groups: BTreeMap<(Option<Protects>, Option<String>), Directives>,
+    sections: Vec<Section>,
+    /// The names that the open `<Files>` or `<FilesMatch>` is for.
+    names: Option<String>,
+    /// A `RewriteCond` precedes the next `RewriteRule`.
+    has_condition: bool,
+    /// The variables that `SetEnvIf` derives from `Referer`, against links from other sites.
+    of_referer: Vec<String>,
+}
+
+impl Parser {
+    fn read(&mut self, words: &[&str]) {
+        let scopes = self.sections.iter().map(|section| section.scope);
+        let scope = scopes.min().unwrap_or(Some(Protects::Everything));
+
+        match *words {
+            [end, ..] if end.starts_with("</") => {
+                self.sections.pop();
+                if end.starts_with("</files") {
+                    self.names = None;
+                }
+            }
+            ["<files" | "<filesmatch", .., pattern] => {
+                let is_regex = words[0] == "<filesmatch" || words.contains(&"~");
+                self.names =
+                    Some(if is_regex { pattern.to_owned() } else { regex_of_glob(pattern) });
+                self.sections.push(Section { scope: scope_of(pattern), is_conditional: false });
+            }
+            [begin, ..] if begin.starts_with('<') => self.sections.push(Section::of(words)),
+            ["setenvif" | "setenvifnocase", "referer", .., variable] => {
+                self.of_referer.extend(variable.split('=').next().map(str::to_owned));
+            }
+            ["php_flag" | "php_admin_flag", "engine", "off" | "0"] => {
+                self.found = self.found.max(Some(Protects::Scripts));
+            }
+            ["redirectmatch", "403" | "404", pattern] => {
+                self.found = self.found.max(scope.min(scope_of(pattern)));
+            }
+            ["rewriterule", pattern, _, flags] if !self.has_condition && is_forbidding(flags) => {
+                self.found = self.found.max(scope.min(scope_of(pattern)));
+            }
+            _ => self.read_access_rule(words, scope),
+        }
+
+        if let [name @ ("rewritecond" | "rewriterule"), ..] = *words {
+            self.has_condition = name == "rewritecond";
+        }
+    }
+
+    fn read_access_rule(&mut self, words: &[&str], scope: Option<Protects>) {
+        let may_open = !self.sections.iter().any(|section| section.is_conditional);
+        let is_of_referer = |name: &str| self.of_referer.iter().any(|own| own == name);
+        let directives = self.groups.entry((scope, self.names.clone())).or_default();
+
+        match *words {
+            ["allow", "from", "all"] | ["require", "all", "granted"] if may_open => {
+                directives.allows_all |= words[0] == "allow";
+                if scope == Some(Protects::Everything) {
+                    self.rules.grants_all = true;
+                } else {
+                    self.rules.allowed_names.extend(self.names.clone());
+                }
+            }
+            ["allow", "from", client] if may_open => {
+                directives.allows_all |= client.strip_prefix("env=").is_some_and(is_of_referer);
+            }
+            ["order", ref order @ ..] => {
+                directives.denies_by_default = order.concat() != "deny,allow";
+            }
+            ["deny", "from", "all"] => directives.denies_all = true,
+            ["satisfy", "any"] if may_open => directives.satisfies_any = true,
+            ["satisfy", "all"] => directives.satisfies_any = false,
+            ["require", "not" | "method", ..] | ["require", "all", "granted"] => {}
+            ["require", "env", variable] if is_of_referer(variable) => {}
+            ["require", "expr", ref test @ ..] if tests_only("http_referer", test) => {}
+            ["require", ..] => directives.has_requirement = true,
+            _ => {}
+        }
+    }
+}
+
 impl Section {
     /// `words` open any section but one for files.
     fn of(words: &[&str]) -> Self {
-        // A client chooses these headers, so a rule about them protects nothing.
-        let is_about_robots = || {
-            words.iter().any(|word| word.contains("user_agent") || word.contains("http_referer"))
-        };
-        let is_conditional = matches!(words[0], "<if" | "<elseif" | "<else");
+        let is_negated = words.iter().any(|word| word.contains('!'));
         let applies = match words[0] {
             "<limit" => words.contains(&"get"),
             "<limitexcept" => !words.contains(&"get"),
-            _ => !(is_conditional && is_about_robots()),
+            "<requirenone" => false,
+            // Such a rule is against some robots, or against links from other sites.
+            "<if" | "<elseif" if tests_only("http_referer", words) => false,
+            "<if" | "<elseif" => is_negated || !tests_only("http_user_agent", words),
+            _ => true,
         };
+        let is_conditional = matches!(words[0], "<if" | "<elseif" | "<else" | "<ifdefine");
         Self { scope: applies.then_some(Protects::Everything), is_conditional }
     }
+}
+
+/// Whether an expression reads this variable, and neither another one nor the client's address.
+fn tests_only(variable: &str, expression: &[&str]) -> bool {
+    let text = expression.join(" ");
+    let count = text.matches(&format!("%{{{variable}}}")).count();
+    count > 0
+        && count == text.matches("%{").count()
+        && !expression.iter().any(|word| word.ends_with("-r"))
 }
 
 impl Directives {
@@ -221,6 +263,26 @@ mod tests {
             ("<If \"%{REMOTE_ADDR} != '::1'\">\nRequire all denied\n</If>", Some(Everything)),
             ("Deny from all\n<If \"-R '10.0.0.0/8'\">\nAllow from all\n</If>", Some(Everything)),
             ("<Files *.php>\nOrder allow,deny\n</Files>", Some(Scripts)),
+            ("Allow from all\n<Files *>\nDeny from all\n</Files>", Some(Everything)),
+            (
+                "Require user a\n<IfDefine dev>\nAllow from all\nSatisfy any\n</IfDefine>",
+                Some(Everything),
+            ),
+            ("Require user a\nAllow from all\nSatisfy any\nSatisfy all", Some(Everything)),
+            ("<If \"%{HTTP_USER_AGENT} != 'key'\">\nRequire all denied\n</If>", Some(Everything)),
+            (
+                "<If \"-R '0.0.0.0/0' || %{HTTP_USER_AGENT} =~ /a/\">\nDeny from all\n</If>",
+                Some(Everything),
+            ),
+            ("SetEnvIf Remote_Addr ^10 ok\nRequire env ok", Some(Everything)),
+            ("SetEnvIf Referer a.test ok=1\nRequire env ok", None),
+            ("SetEnvIfNoCase Referer \"^$\" ok\nOrder allow,deny\nAllow from env=ok", None),
+            ("Require expr %{HTTP_REFERER} =~ /a.test/", None),
+            ("<RequireNone>\nRequire ip 192.0.2.1\n</RequireNone>", None),
+            (
+                "<FilesMatch \"^(a|b)\\.php$\">\nOrder allow,deny\nAllow from all\n</FilesMatch>",
+                None,
+            ),
             ("Order allow,deny\nAllow from all\nDeny from 192.0.2.1", None),
             ("Order deny,allow\nDeny from all\nAllow from all", None),
             ("Require valid-user\nSatisfy any\nAllow from all", None),
