@@ -10,7 +10,7 @@ use evenkeel_testkit::{
 };
 
 use super::helpers::{get, received};
-use crate::support::{run_in, start};
+use crate::support::{launch, run_in, start};
 
 const LISTED: &str = "192.0.2.1";
 const OTHER: &str = "198.51.100.1";
@@ -464,4 +464,14 @@ fn a_listener_rejects_further_requests_of_a_client_that_it_now_denies() {
 
     proxy.reload(config.listener("deny = '127.0.0.0/8'"));
     assert_eq!(client.get("/").status_and_reason(), (403, "address-denied"));
+}
+
+#[test]
+fn a_start_needs_the_list_of_its_trusted_proxies() {
+    let config = Config::http()
+        .listener("http.trust_forwarded = ['list:a']")
+        .route("path = '/**'", "respond.status = 200\nallow = '127.0.0.1'")
+        .append("[list.a]\nfile = 'missing'");
+    let error = launch(config).try_start().map(drop).unwrap_err().to_string();
+    assert!(error.contains("names trusted proxies, but cannot be read"), "{error}");
 }

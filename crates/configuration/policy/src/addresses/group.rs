@@ -230,6 +230,15 @@ pub fn read_proxies<T: Table, V>(reader: &Reader<'_, T>, key: Key<T, V>) -> Vec<
                           networks, or a list with `file` or `url`";
             item.problem(message, Some(advice.to_owned()));
         }
+        if matches!(&group, AddressGroup::List(list) if list.file.is_some() && !list.content.is_known())
+        {
+            let advice =
+                "repair its file; without it, all clients would have their proxy's address";
+            item.problem(
+                format!("{group} names trusted proxies, but cannot be read"),
+                Some(advice.to_owned()),
+            );
+        }
         all.push(group);
     }
     all
