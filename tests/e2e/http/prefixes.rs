@@ -197,7 +197,8 @@ fn a_part_of_the_path_keeps_its_meaning_in_a_query() {
     let config = Config::http()
         .target(&origin)
         .route("path = '~/search/(.*)'", "pool = 'app'\nrewrite.query.set.q = '$1'")
-        .route("path = '~/old/(.*)'", "redirect.to = '/s?q=$1'");
+        .route("path = '~/old/(.*)'", "redirect.to = '/s?q=$1'")
+        .route("path = '~/whole/(.*)'", "redirect.to = '/s?$1'");
     let proxy = start(config);
 
     get(&proxy, "/search/caf%C3%A9&c++");
@@ -205,4 +206,5 @@ fn a_part_of_the_path_keeps_its_meaning_in_a_query() {
     assert!(target.ends_with("?q=caf%C3%A9%26c%2B%2B"), "{target}");
     let redirect = get(&proxy, "/old/caf%C3%A9&c++");
     assert_eq!(redirect.header("location"), Some("/s?q=caf%C3%A9%26c%2B%2B"));
+    assert_eq!(get(&proxy, "/whole/a=1&b=2").header("location"), Some("/s?a=1&b=2"));
 }

@@ -81,9 +81,9 @@ impl RedirectLocation {
                     // scheme.
                     let is_in_host =
                         !self.is_path && text.iter().filter(|byte| ends_host(**byte)).count() == 2;
-                    let is_in_query = text.contains(&b'?');
+                    let is_value = ends_in_parameter(&text);
                     UrlEncodedValues(values, self).write(variable, &mut text);
-                    if is_in_query && matches!(variable, Variable::Path | Variable::Group(_)) {
+                    if is_value && matches!(variable, Variable::Path | Variable::Group(_)) {
                         keep_parameter(&mut text, begin);
                     }
                     if is_in_host && is_any_text(variable) {
@@ -159,6 +159,12 @@ fn keep_host(text: &mut Vec<u8>, begin: usize, later: &[TemplatePart]) {
             text.push(byte);
         }
     }
+}
+
+/// Whether what follows this beginning of a URL is the value of a parameter in its query.
+fn ends_in_parameter(url: &[u8]) -> bool {
+    let parameter = url.rsplit(|byte| matches!(byte, b'?' | b'&')).next().unwrap_or_default();
+    url.contains(&b'?') && !url.contains(&b'#') && parameter.contains(&b'=')
 }
 
 /// Escapes what a path has as text from `begin` on, but a query reads as a separator or a space.
