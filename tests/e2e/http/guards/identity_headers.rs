@@ -139,3 +139,18 @@ fn a_rule_gives_an_identity_header_only_its_default() {
         assert_eq!(received(&origin, "x-user"), [user]);
     }
 }
+
+#[test]
+fn localhost_is_the_same_target_as_its_address() {
+    let origin = Origin::start("a");
+    let guard = format!("basic_auth = {{ users = '{USERS}', user_header = 'x-user' }}");
+    let by_name = origin.to_string().replace("127.0.0.1", "localhost");
+    let config = Config::http()
+        .target(&origin)
+        .add_pool("second", [&by_name], "")
+        .route("path = '/second'", "pool = 'second'");
+    let proxy = start(with_routes(config, &[("/admin", &guard)]));
+
+    assert_eq!(get(&proxy, "/second", &["x-user: admin"]).status, 200);
+    assert!(received(&origin, "x-user").is_empty());
+}

@@ -16,6 +16,25 @@ pub struct ForeignIdentities(HashMap<Option<usize>, HeaderPatterns>);
 /// For each pool, the identity headers that any guard sends to one of its targets.
 pub(crate) struct TrustedHeaders<'a>(HashMap<&'a PoolName, BTreeSet<&'a str>>);
 
+/// A target's address. The names and addresses of loopback count as one.
+#[derive(PartialEq, Eq, Hash)]
+enum Server<'a> {
+    Local { port: u16 },
+    Other(&'a TargetAddr),
+}
+
+impl<'a> Server<'a> {
+    fn at(address: &'a TargetAddr) -> Self {
+        match address {
+            TargetAddr::Ip(own) if own.ip().is_loopback() => Self::Local { port: own.port() },
+            TargetAddr::Name { host, port } if &**host == "localhost" => {
+                Self::Local { port: *port }
+            }
+            _ => Self::Other(address),
+        }
+    }
+}
+
 impl ForeignIdentities {
     /// Those of a route that [`IdentityHeaders::of_route`] lacks.
     #[inline]
@@ -30,11 +49,11 @@ impl<'a> TrustedHeaders<'a> {
         pools: &'a HashMap<PoolName, Arc<Pool>>,
     ) -> Self {
         let mut by_pool = HashMap::<&PoolName, BTreeSet<&str>>::new();
-        let mut by_target = HashMap::<&TargetAddr, BTreeSet<&str>>::new();
+        let mut by_target = HashMap::<Server<'_>, BTreeSet<&str>>::new();
         for (name, headers) in listeners.flat_map(|listener| &listener.of_pools) {
             by_pool.entry(name).or_default().extend(headers.names());
             for target in pools.get(name).iter().flat_map(|pool| &pool.targets) {
-                by_target.entry(&target.address).or_default().extend(headers.names());
+                by_target.entry(Server::at(&target.address)).or_default().extend(headers.names());
             }
         }
         if by_target.is_empty() {
@@ -42,7 +61,8 @@ impl<'a> TrustedHeaders<'a> {
         }
 
         for (name, pool) in pools {
-            for headers in pool.targets.iter().filter_map(|target| by_target.get(&target.address)) {
+            let servers = pool.targets.iter().map(|target| Server::at(&target.address));
+            for headers in servers.filter_map(|server| by_target.get(&server)) {
                 by_pool.entry(name).or_default().extend(headers);
             }
         }
