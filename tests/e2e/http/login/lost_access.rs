@@ -144,3 +144,18 @@ fn a_removed_user_of_basic_auth_loses_websockets_and_event_streams() {
     assert_eq!(rest.trim(), "", "the stream must not look complete");
     assert!(anna.echoes());
 }
+
+#[test]
+fn a_websocket_ends_when_a_login_replaces_basic_auth() {
+    let origin = Origin::start("wiki");
+    let config = |guard: &str| {
+        Config::http()
+            .target(&origin)
+            .route("path = '/**'", format!("pool = 'app'\n{guard} = '{HASH}'"))
+    };
+    let proxy = start_node(&config("basic_auth.hashes.ben"));
+    let mut ben = Browser::new(proxy.web()).open_websocket_with(&basic("ben", "secret"));
+
+    proxy.reload(config("login.hashes.anna"));
+    ben.wait_for_close();
+}

@@ -126,6 +126,9 @@ impl SessionWatch {
             rt::sleep(POLL_INTERVAL).await;
             let config = worker.config();
             let is_new = !std::mem::replace(&mut checked, Arc::downgrade(&config)).ptr_eq(&checked);
+            if is_new && self.needs_other_guard(&config, admitted) {
+                return Reason::LoginRequired;
+            }
 
             match &self.guard {
                 Guard::BasicAuth { user, hash } => {
@@ -158,6 +161,16 @@ impl SessionWatch {
         let name = &admitted.view.config.name;
         let listener = config.listeners.iter().find(|listener| listener.name == *name)?;
         listener.routes().iter().find(|route| *route.label == *self.route).map(Arc::as_ref)
+    }
+
+    /// Whether the route has replaced `basic_auth` by a login, or the reverse.
+    fn needs_other_guard(&self, config: &Config, admitted: &AdmittedConnection) -> bool {
+        let Some(route) = self.own_route(config, admitted) else { return false };
+        let guards = &route.policies.access_control;
+        match self.guard {
+            Guard::BasicAuth { .. } => guards.basic_auth.is_none() && guards.login.is_some(),
+            Guard::Login(_) => guards.login.is_none() && guards.basic_auth.is_some(),
+        }
     }
 
     /// The login of the route. If a change has given the route another label, any login of the host.
