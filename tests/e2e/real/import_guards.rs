@@ -195,13 +195,13 @@ fn a_folder_has_the_guards_of_its_index_page() {
 #[ignore = "needs nginx"]
 fn a_location_that_is_exempt_from_a_guard_stays_open() {
     need!("nginx");
-    for (open, guarded, status) in [
-        ("/api/", format!("/ {{ {PASSWORD}"), 401),
-        ("^~ /api/", "~ admin { deny all;".to_owned(), 403),
+    let proxy = "proxy_pass {app};";
+    for (server, status) in [
+        (format!("location /docs/ {{ {proxy} }} location / {{ {PASSWORD} {proxy} }}"), 401),
+        (format!("location ^~ /docs/ {{ {proxy} }} location ~ svg {{ deny all; }}"), 403),
+        (format!("location ^~ /docs/ {{ {proxy} }} location ~ svg {{ {PASSWORD} {proxy} }}"), 401),
+        ("location ^~ /docs/ {} location ~ svg { deny all; }".to_owned(), 403),
     ] {
-        let server = format!(
-            "location {open} {{ proxy_pass {{app}}; }} location {guarded} proxy_pass {{app}}; }}"
-        );
         // The second server becomes a site.
         let both = Balancers::start(&[&server, &server]);
         for (host, port) in ["0.test", "1.test"]
@@ -210,9 +210,9 @@ fn a_location_that_is_exempt_from_a_guard_stays_open() {
         {
             let status_of = |path| TestRequest::get(host, path).send_with(port.addr(), "").status;
             assert_eq!(
-                [status_of("/api/admin"), status_of("/admin")],
+                [status_of("/docs/a.svg"), status_of("/a.svg")],
                 [200, status],
-                "{host} {port}"
+                "{host} {port}: {server}"
             );
         }
     }

@@ -6,11 +6,19 @@
 use super::DraftConfig;
 use crate::request_set::Field;
 use crate::routes::Route;
+use crate::table::{PATH_REWRITES, Table};
 
 const GUARDS: [&str; 5] =
     [key!("allow"), key!("deny"), key!("basic_auth"), key!("forward_auth"), key!("internal")];
 /// With these, the original may check the guards of another path, which `serve_guarded` would skip.
-const OTHER_PATHS: [&str; 4] = [key!("rewrite"), key!("files"), key!("php"), key!("next_route")];
+const OTHER_PATHS: [&str; 6] = [
+    key!("rewrite.query"),
+    key!("files.fallback"),
+    key!("files.search"),
+    key!("files.extensions"),
+    key!("php"),
+    key!("next_route"),
+];
 
 impl DraftConfig {
     pub(crate) fn mark_exceptions(&mut self) {
@@ -42,15 +50,33 @@ fn mark(routes: &mut [Route], later: &[Route]) {
 /// Marks the last route, and the earlier ones to its pool. If only these lacked the key, other spellings
 /// of their paths would be rejected.
 fn mark_up_to(routes: &mut [Route]) {
-    let Some(last) = routes.last() else { return };
-    let pool = last.table.value(key!("pool")).cloned();
-    for Route { table, .. } in routes {
-        let is_alike = table.value(key!("pool")) == pool.as_ref()
-            && !OTHER_PATHS.iter().any(|key| table.has(key));
-        if is_alike && let Some(line) = table.line(key!("pool")).cloned() {
-            table.set(key!("serve_guarded"), true, &line);
+    let Some((last, earlier)) = routes.split_last_mut() else { return };
+    let pool = last.table.value(key!("pool"));
+    for Route { table, .. } in earlier {
+        if pool.is_some() && table.value(key!("pool")) == pool && keeps_path(table) {
+            serve_guarded(table);
         }
     }
+    serve_guarded(&mut last.table);
+}
+
+fn serve_guarded(table: &mut Table) {
+    if let Some(line) = table.source().cloned() {
+        table.set(key!("serve_guarded"), true, &line);
+    }
+}
+
+fn keeps_path(table: &Table) -> bool {
+    !OTHER_PATHS.iter().chain(&PATH_REWRITES).any(|key| table.has(key))
+}
+
+/// Whether a route serves files, and its index files can meet no guard in the original either. That
+/// holds for nginx's `location ^~`, unless a guarded location lies within it.
+fn serves_open_folder(route: &Route, earlier: &[Route]) -> bool {
+    let has_inner_guard = |other: &Route| guards_a_part(other) && other.when.overlaps(&route.when);
+    route.table.source().is_some_and(|line| line.word(1) == "^~")
+        && route.table.has(key!("files"))
+        && !earlier.iter().any(has_inner_guard)
 }
 
 fn guards_a_part(Route { when, table, order }: &Route) -> bool {
@@ -64,19 +90,19 @@ fn guards_a_part(Route { when, table, order }: &Route) -> bool {
 
 /// Whether `route` gets requests that Evenkeel would otherwise give to `guarded`.
 fn avoids(route: &Route, guarded: &Route, earlier: &[Route]) -> bool {
-    let Some(pool) = route.table.string(key!("pool")) else { return false };
+    let pool = route.table.string(key!("pool"));
+    if pool.is_none() && !serves_open_folder(route, earlier) {
+        return false;
+    }
     let is_ordered = route.order.is_some()
         && (route.when.texts.contains_key(&Field::Path) || !route.when.from.is_empty());
-    if is_ordered
-        || guarded.when.covers(&route.when)
-        || OTHER_PATHS.iter().any(|key| route.table.has(key))
-    {
+    if is_ordered || guarded.when.covers(&route.when) || !keeps_path(&route.table) {
         return false;
     }
 
-    let has_same_pool = guarded.table.string(key!("pool")) == Some(pool);
+    let has_same_content = guarded.table.string(key!("pool")) == pool;
     let lacks_guard = guarded.table.is_rejection()
-        || has_same_pool && guarded.table.part(&GUARDS) != route.table.part(&GUARDS);
+        || has_same_content && guarded.table.part(&GUARDS) != route.table.part(&GUARDS);
     if !lacks_guard || !route.when.overlaps(&guarded.when) {
         return false;
     }
