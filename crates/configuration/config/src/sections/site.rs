@@ -20,6 +20,7 @@ use evenkeel_schema::diagnostics::problem::Position;
 use evenkeel_schema::prelude::*;
 use evenkeel_schema::tree;
 
+const LISTENER_NAME: ValueKind = ValueKind::Text { what: "the name of a listener", max: 64 };
 const HOST: ValueKind = ValueKind::CustomSyntax { what: "a host such as \"www.example.com\"" };
 
 table! {
@@ -33,9 +34,9 @@ table! {
     aliases: Vec<CertificateName> = one_or_list(&HOST, MAX_ENTRIES - 1);
     /// Hosts that are redirected to this one, with status 308.
     redirect_from: Vec<CertificateName> = one_or_list(&HOST, MAX_ENTRIES);
-    /// The listener that serves it, and decides on the port and on TLS. Without this key, the one
+    /// The listeners that serve it, and decide on the port and on TLS. Without this key, the one
     /// that has the site's port, which is added if there is none.
-    listener: Text = text("the name of a listener", 64);
+    listener: Vec<String> = one_or_list(&LISTENER_NAME, MAX_ENTRIES);
     route: TableArray<SiteRouteKeys> = many();
 }
 

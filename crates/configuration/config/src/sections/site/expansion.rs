@@ -36,6 +36,8 @@ struct Site<'s> {
     aliases: Vec<CertificateName>,
     redirect_from: Vec<CertificateName>,
     listener: KnownListener,
+    /// The others that `listener` names.
+    further_listeners: Vec<KnownListener>,
     port: Port,
     /// Where its routes are in the expansion.
     routes: Range<usize>,
@@ -57,6 +59,7 @@ impl Expansion {
             let first = expansion.routes.len();
             expansion.add_site(site);
             site.routes = first..expansion.routes.len();
+            expansion.add_to_further_listeners(site);
         }
         expansion.add_https_redirects(&sites, &mut listeners);
 
@@ -133,6 +136,19 @@ impl Expansion {
         }
     }
 
+    fn add_to_further_listeners(&mut self, site: &Site<'_>) {
+        for listener in &site.further_listeners {
+            for index in site.routes.clone() {
+                let mut copy =
+                    Generated { name: listener.name.clone(), ..self.routes[index].clone() };
+                if !listener.port().has_tls {
+                    copy.table.remove(ROUTE.issuer.name());
+                }
+                self.routes.push(copy);
+            }
+        }
+    }
+
     /// Adds the route that `written` describes, with these further keys, and its pool if it has one.
     fn add_route<T: Table>(
         &mut self,
@@ -168,7 +184,7 @@ impl Expansion {
     }
 
     fn add_https_redirects(&mut self, sites: &[Site<'_>], listeners: &mut SiteListeners) {
-        let plain_sites = sites.iter().filter(|site| site.port == Port::HTTP);
+        let plain_sites = sites.iter().filter(|site| site.is_on_port_80());
         let mut on_http: HashSet<_> = plain_sites.flat_map(Site::hosts).collect();
 
         // If a host has sites on several ports, the redirect leads to the usual one.
@@ -238,8 +254,14 @@ impl<'s> Site<'s> {
             reject(reader, SITE.redirect_from.name(), "a redirect cannot lead to a wildcard");
         }
 
+        let names: Vec<String> = reader.get(SITE.listener);
+        let named = names.iter().map(|name| listeners.by_name(name, reader));
+        let mut named = named.collect::<Option<Vec<_>>>()?.into_iter();
         let (listener, port) = if reader.has(SITE.listener) {
-            let listener = listeners.by_name(reader.text(SITE.listener)?, reader)?;
+            let Some(listener) = named.next() else {
+                reject(reader, SITE.listener.name(), "name a listener, or remove this key");
+                return None;
+            };
             if port.is_some_and(|port| !listener.serves(port)) {
                 let advice = "the listener has another scheme or port, so write only the host";
                 reject(reader, SITE.listener.name(), advice);
@@ -258,9 +280,18 @@ impl<'s> Site<'s> {
             aliases: reader.get(SITE.aliases),
             redirect_from: reader.get(SITE.redirect_from),
             listener,
+            further_listeners: named.collect(),
             port,
             routes: 0..0,
         })
+    }
+
+    fn listeners(&self) -> impl Iterator<Item = &KnownListener> {
+        [&self.listener].into_iter().chain(&self.further_listeners)
+    }
+
+    fn is_on_port_80(&self) -> bool {
+        self.port == Port::HTTP || self.further_listeners.iter().any(|own| own.port() == Port::HTTP)
     }
 
     fn hosts(&self) -> impl Iterator<Item = &CertificateName> {
@@ -296,14 +327,20 @@ impl Taken {
         };
 
         for host in site.hosts() {
-            let key = (site.listener.name.clone(), host.clone());
-            if let Some(other) = self.hosts.insert(key, position.clone()) {
-                report(format!("the host {host} is named twice"), "keep it in one place", other);
-                return false;
-            }
+            for listener in site.listeners() {
+                let key = (listener.name.clone(), host.clone());
+                if let Some(other) = self.hosts.insert(key, position.clone()) {
+                    report(
+                        format!("the host {host} is named twice"),
+                        "keep it in one place",
+                        other,
+                    );
+                    return false;
+                }
 
-            if site.port.has_tls {
-                cx.site_hosts.borrow_mut().insert(host.to_string(), position.clone());
+                if listener.port().has_tls {
+                    cx.site_hosts.borrow_mut().insert(host.to_string(), position.clone());
+                }
             }
         }
 

@@ -84,6 +84,22 @@ fn a_host_can_have_a_site_on_each_of_two_named_listeners() {
 }
 
 #[test]
+fn a_site_has_its_guards_on_each_of_its_listeners() {
+    let config = good(
+        "
+        listener.plain = { bind = ':80', protocol = 'http' }
+        listener.web = { bind = ':443', protocol = 'http', tls.automatic = true }
+        site.'a.localhost' = { targets = [], listener = ['web', 'plain'], allow = '10.0.0.0/8' }",
+    );
+
+    assert_eq!(
+        routes(&config),
+        ["plain a.localhost: host=a.localhost", "web a.localhost: host=a.localhost"]
+    );
+    assert!(config.listeners.iter().all(|own| own.routes()[0].guard_keys() == ["allow"]));
+}
+
+#[test]
 fn configured_listeners_keep_their_other_uses() {
     let config = good(
         "
