@@ -1,5 +1,6 @@
 //! The configuration under construction, and its TOML text.
 
+mod both_schemes;
 mod cookies;
 pub(crate) mod defaults;
 mod encoded_slashes;
@@ -11,6 +12,7 @@ pub(crate) mod original_route;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use self::both_schemes::BothSchemes;
 use crate::output::{self, route_blocks};
 use crate::request_set::{Field, RequestSet};
 use crate::routes::{Route, next_routes, rate_limits};
@@ -206,8 +208,9 @@ impl DraftConfig {
         for (name, table) in self.sections.iter().filter(|(_, table)| table.has_keys()) {
             blocks.push(table.block(Header::Table(Key::from(*name)), style));
         }
+        let both_schemes = BothSchemes::find(&self.listeners);
         for (position, listener) in self.listeners.iter().enumerate() {
-            blocks.extend(listener.blocks(position, style));
+            blocks.extend(listener.blocks(position, &both_schemes, style));
         }
 
         for pool in &self.pools {
@@ -315,7 +318,7 @@ impl Listener {
         has_sites
     }
 
-    fn blocks(&self, position: usize, style: Style) -> Vec<Block> {
+    fn blocks(&self, position: usize, both_schemes: &BothSchemes<'_>, style: Style) -> Vec<Block> {
         let mut routes = self.routes.clone();
         for route in routes.iter_mut().filter(|route| self.drops(route)) {
             route.table.replace_all(key!("pool"), REJECT_POOL_NAME);
@@ -345,7 +348,10 @@ impl Listener {
         let mut blocks = vec![own];
         blocks.extend(route_blocks(&Header::Route(name.clone()), &routes, (position, None), style));
         for (at, site) in self.sites.iter().enumerate() {
-            blocks.extend(site.blocks(name, (position, at), style));
+            if !both_schemes.is_left_out((position, at)) {
+                let counterpart = both_schemes.counterpart((position, at));
+                blocks.extend(site.blocks(name, counterpart, (position, at), style));
+            }
         }
         blocks
     }

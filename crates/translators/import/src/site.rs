@@ -120,10 +120,12 @@ impl Site {
         all
     }
 
-    /// `position` is that of its listener in the draft, and its own in the listener.
+    /// `position` is that of its listener in the draft, and its own in the listener. `counterpart` is
+    /// the same site on another listener, whose header and name it takes.
     pub(crate) fn blocks(
         &self,
         listener: &str,
+        counterpart: Option<(&Self, &str)>,
         position: (usize, usize),
         style: Style,
     ) -> Vec<Block> {
@@ -133,8 +135,11 @@ impl Site {
 
         let mut main = Table::default();
         main.cite(&self.line);
-        self.name.iter().for_each(|name| main.set(key!("name"), name, &self.line));
-        if self.names_listener {
+        let Self { header, name, .. } = counterpart.map_or(self, |(site, _)| site);
+        name.iter().for_each(|name| main.set(key!("name"), name, &self.line));
+        if let Some((_, other)) = counterpart {
+            main.set(key!("listener"), list([other, listener]), &self.line);
+        } else if self.names_listener {
             main.set(key!("listener"), listener, &self.line);
         }
         if self.hosts.len() > 1 {
@@ -161,10 +166,10 @@ impl Site {
 
         let main = Block {
             origin: Origin::Site { listener: position.0, site: position.1 },
-            ..main.block(Header::Site(self.header.clone()), style)
+            ..main.block(Header::Site(header.clone()), style)
         };
         let others = route_blocks(
-            &Header::SiteRoute(self.header.clone()),
+            &Header::SiteRoute(header.clone()),
             &routes,
             (position.0, Some(position.1)),
             style,

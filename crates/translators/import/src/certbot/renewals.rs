@@ -11,7 +11,7 @@ use std::path::Path;
 use crate::draft::DraftConfig;
 use crate::pattern::Pattern;
 use crate::request_set::{Field, RequestSet};
-use crate::routes::RequestCase;
+use crate::routes::{RequestCase, Route};
 use crate::statement::{Challenges, Line, Source, flattened};
 use crate::table::Table;
 
@@ -125,6 +125,11 @@ pub(crate) fn challenge_route(
         route.set(key!("files.root"), &challenges.folder, block);
         route
     })
+}
+
+/// Whether a route only serves the folder that a switch gives to certbot.
+pub(crate) fn is_challenge_route(route: &Route) -> bool {
+    route.table.string(key!("files.root")) == Some(WORK_FOLDER)
 }
 
 /// The original may serve the challenges of other hosts itself.

@@ -31,6 +31,19 @@ fn the_server_with_tls_becomes_the_site_of_its_host() {
 }
 
 #[test]
+fn a_server_with_both_schemes_becomes_one_site() {
+    let toml = complete(
+        Nginx,
+        "http { ssl_certificate /a.pem; ssl_certificate_key /a.key;
+         server { listen 80; listen 443 ssl; return 404; }
+         server { listen 80; listen 443 ssl; server_name a.test;
+           location / { proxy_pass http://app:81; proxy_set_header X-Forwarded-Proto $scheme; } } }",
+    );
+    assert_has(&toml, &["[site.\"a.test\"]\nlistener = [\"https-443\", \"http-80\"]"]);
+    assert_eq!(toml.matches("[site.").count(), 1, "{toml}");
+}
+
+#[test]
 fn servers_become_sites_and_shared_keys_are_written_once() {
     let types =
         (0..60).map(|number| format!("application/type{number} t{number};")).collect::<Vec<_>>();
