@@ -56,9 +56,9 @@ fn sections(page: &str) -> Vec<(String, Vec<String>)> {
     sections
 }
 
-/// The first cell of a table's row, or the long flag in a line of help.
+/// The first cell of a table's row, the subject of a list item, or the long flag in a line of help.
 fn name_in(line: &str) -> Option<&str> {
-    if let Some(row) = line.strip_prefix("| `") {
+    if let Some(row) = line.strip_prefix("| `").or_else(|| line.strip_prefix("* `")) {
         return row.split('`').next().filter(|name| !name.contains(' '));
     }
     let is_flag = line.starts_with("  -") || line.starts_with("      --");
