@@ -111,7 +111,16 @@ fn an_endpoint_for_some_networks_or_an_internal_address_is_closed() {
     let inner = format!(
         "[listener.inner]\nbind = '127.0.0.2:0'\nprotocol = 'http'\nroute = [{{ {admin} }}]"
     );
-    proxy.reload(sites("", "respond.status = 200").append(inner));
+    let config = sites("", "respond.status = 200").append(inner);
+    proxy.reload(config.clone());
+    assert_guarded(&proxy, "/");
+    proxy.reload(
+        config.append("[listener.all]\nbind = '127.0.0.2:0'\nprotocol = 'http'\npool = 'app'"),
+    );
+    assert_guarded(&proxy, "/");
+
+    let mirrored = sites("", "pool = 'app'\nendpoint = 'shop'\nmirror.pool = 'copies'");
+    proxy.reload(mirrored.append("[pool.copies]\ndiscover.agents = 'admin'"));
     assert_guarded(&proxy, "/");
 }
 

@@ -3,7 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
-use evenkeel_policy::{Action, AgentPools, EndpointGuards, Entrance, WildcardRoute};
+use evenkeel_policy::{Action, AgentPools, EndpointGuards, Entrance, Mirror, WildcardRoute};
 use evenkeel_schema::prelude::*;
 use evenkeel_types::{BindAddr, PoolName, is_private_ip};
 
@@ -40,6 +40,8 @@ pub(super) fn find(
         }
 
         let services = listener.routes().iter().flat_map(|route| route.policies.guard_pools());
+        let mirrors = listener.routes().iter().flat_map(|route| &route.policies.subrequests.mirror);
+        let services = services.chain(mirrors.flat_map(Mirror::pools));
         let endpoints = services.filter_map(|pool| *pools.get(pool)?).map(PoolName::as_str);
         guards.restrict(endpoints, Entrance { is_closed: true, ..Entrance::default() });
     }
@@ -58,15 +60,15 @@ fn has_wildcard(listener: &Listener, pools: &AgentPools<'_>) -> bool {
     own.any(|pool| pools.get(pool) == Some(&None))
 }
 
-/// Whether fewer clients reach `own` than the addresses of the listeners with wildcard pools.
+/// Whether fewer clients reach `own` than any address of a listener with a wildcard pool.
 fn is_internal(own: &BindAddr, public: &[&BindAddr]) -> bool {
     match own {
         BindAddr::Ip(own) => {
             let is_same =
                 |other: &&BindAddr| matches!(other, BindAddr::Ip(it) if it.ip() == own.ip());
-            is_private_ip(own.ip()) && !public.iter().any(is_same)
+            is_private_ip(own.ip()) && !public.iter().all(is_same)
         }
-        BindAddr::Unix(_) => !public.iter().any(|other| matches!(other, BindAddr::Unix(_))),
+        BindAddr::Unix(_) => !public.iter().all(|other| matches!(other, BindAddr::Unix(_))),
         BindAddr::Any(_) => false,
     }
 }
