@@ -16,6 +16,7 @@ mod on_demand;
 mod passive;
 mod run;
 mod scheduler;
+mod server_identity;
 mod server_report;
 mod spec;
 mod stall_timeout;

@@ -90,7 +90,9 @@ pub(crate) async fn run_probe(spec: &TargetProbeSpec, dialer: &WorkerDialer) -> 
         };
 
         let error = reason.zip(detail).map(|(reason, what)| ErrorDetail { reason, what });
+        let server = spec.report_flags.server.take();
         for live in spec.lives() {
+            live.set_server(server);
             live.set_failed_probe(reason.is_some());
             live.set_full(is_full);
             live.set_slow(is_slow && reason == Some(Reason::ProbeTimeout));
@@ -349,6 +351,7 @@ async fn check(
     mut transport: Transport,
     is_http2: bool,
 ) -> Result<(), ProbeError> {
+    let server = &spec.report_flags.server;
     match &probe.check {
         // The connection is open by now, and the TLS handshake is done.
         Check::Tcp | Check::Tls => Ok(()),
@@ -381,17 +384,19 @@ async fn check(
             http::check_response(response, check, spec, if_silent).await
         }
         Check::Redis { login, role } => {
-            let result = redis::check(&mut transport, login, *role).await;
+            let result = redis::check(&mut transport, login, *role, server).await;
             close(&mut transport).await;
             result
         }
         Check::Postgres { login, database, role } => {
             let tls = call.starttls.as_deref();
-            let check = PostgresCheck { login, database: database.as_deref(), role: *role, tls };
+            let check =
+                PostgresCheck { login, database: database.as_deref(), role: *role, tls, server };
             check.run(transport).await
         }
         Check::Mysql { login, database, role } => {
-            let check = MysqlCheck { login, database: database.as_deref(), role: *role, call };
+            let check =
+                MysqlCheck { login, database: database.as_deref(), role: *role, call, server };
             check.run(transport).await
         }
         Check::Script(steps) => {

@@ -18,6 +18,7 @@ use tokio::task::JoinSet;
 
 use crate::checks::starttls::StartTls;
 use crate::error::ProbeError;
+use crate::server_identity::ServerIdentity;
 use crate::transcript::Transcript;
 use crate::unanswered::UnansweredConnections;
 
@@ -68,6 +69,7 @@ pub(crate) struct ReportFlags {
     pub(crate) has_accepted_tcp: AtomicBool,
     /// The target's machine has refused a TCP connection, so silence means that the machine is off.
     pub(crate) has_refused_tcp: AtomicBool,
+    pub(crate) server: ServerIdentity,
 }
 
 /// The server that a probe loads: the first address of its first check.

@@ -353,6 +353,9 @@ fn database(is_primary: &Arc<AtomicBool>) -> ScriptedServer {
             let role = if is_primary.load(Relaxed) { "$6\r\nmaster" } else { "$5\r\nslave" };
             let reply = if command.ends_with(b"PING\r\n") {
                 "+PONG".into()
+            } else if command.ends_with(b"INFO\r\n") {
+                let _section = wire.bytes("$6\r\nserver\r\n".len());
+                "-NOPERM".into()
             } else {
                 format!("*1\r\n{role}")
             };

@@ -5,6 +5,7 @@ use evenkeel_types::Reason;
 
 use crate::checks::line_protocol::LineConnection;
 use crate::error::ProbeError;
+use crate::server_identity::ServerIdentity;
 use crate::transport::Transport;
 
 /// The most lines of `INFO replication` that are read.
@@ -14,6 +15,7 @@ pub(crate) async fn check(
     transport: &mut Transport,
     login: &Login,
     role: ReplicationRole,
+    server: &ServerIdentity,
 ) -> Result<(), ProbeError> {
     let mut lines = LineConnection::new(transport);
     if let Some(password) = &login.password {
@@ -43,7 +45,29 @@ pub(crate) async fn check(
     if is != wanted {
         return Err(ProbeError::with_detail(Reason::ProbeWrongRole, format!("its role is {is:?}")));
     }
-    if role == ReplicationRole::Replica { check_sync(&mut lines).await } else { Ok(()) }
+    if role == ReplicationRole::Replica {
+        return check_sync(&mut lines).await;
+    }
+    if let Some(id) = run_id(&mut lines).await {
+        server.set(&id);
+    }
+    Ok(())
+}
+
+/// The random ID of the server's process. `None` if an ACL denies `INFO`.
+async fn run_id(lines: &mut LineConnection<'_>) -> Option<String> {
+    lines.send(&command(&["INFO", "server"])).await.ok()?;
+    // The rest of `ROLE` comes first, with seven lines for each replica.
+    for _ in 0..16 * MAX_INFO_LINES {
+        let line = lines.line().await.ok()?;
+        if line.starts_with("run_id:") {
+            return Some(line);
+        }
+        if line.is_empty() || line.starts_with('-') {
+            break;
+        }
+    }
+    None
 }
 
 /// Reads the rest of a replica's `ROLE`. One that has lost its primary still has the data, but one that

@@ -1,6 +1,7 @@
 //! A target as the proxies see it.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU64, Ordering::Relaxed, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, SystemTime};
@@ -414,6 +415,8 @@ pub struct TargetLive {
     /// See [`Target::is_slow`].
     pub(crate) is_slow: AtomicBool,
     has_failed_probe: AtomicBool,
+    /// See [`TargetLive::server`]; 0 if it is unknown.
+    server: AtomicU64,
     /// The uptime in seconds from which a bad response is an event again.
     next_bad_response_event_s: AtomicU64,
     pub(crate) down_signal: DownSignal,
@@ -449,6 +452,7 @@ impl TargetLive {
             report: ArcSwapOption::empty(),
             has_new_report: AtomicBool::new(false),
             is_slow: AtomicBool::new(false),
+            server: AtomicU64::new(0),
             has_failed_probe: AtomicBool::new(false),
             next_bad_response_event_s: AtomicU64::new(0),
             inherited: OnceLock::new(),
@@ -538,6 +542,19 @@ impl TargetLive {
     /// Records whether the last probe has connected, and then timed out. It takes effect with its outcome.
     pub fn set_slow(&self, is_slow: bool) {
         if self.is_slow.swap(is_slow, SeqCst) != is_slow && (is_slow || self.is_down()) {
+            self.has_new_report.store(true, SeqCst);
+        }
+    }
+
+    /// A hash of what tells the database that has passed the last probe from other servers.
+    pub(crate) fn server(&self) -> Option<NonZeroU64> {
+        NonZeroU64::new(self.server.load(SeqCst))
+    }
+
+    /// Records which database has passed a probe. It takes effect with the probe's outcome.
+    pub fn set_server(&self, server: Option<NonZeroU64>) {
+        let hash = server.map_or(0, NonZeroU64::get);
+        if self.server.swap(hash, SeqCst) != hash {
             self.has_new_report.store(true, SeqCst);
         }
     }

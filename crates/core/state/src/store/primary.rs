@@ -1,8 +1,9 @@
 //! Keeps a pool with `role = "primary"` on one target, because writes to two primaries diverge.
 //!
-//! The target in use stays in use until probes or an operator take it out. The server that it has
-//! replaced is not used again until it has been a replica, or an operator enables it. A *rival*, which
-//! claims the role beside it without a promotion, does not take over merely because it is down.
+//! The target in use stays in use until probes or an operator take it out. A server that a
+//! promoted replica has replaced is not used again until it has been a replica, or an operator enables it.
+//! A *rival*, another server that claims the role without a promotion, does not take over merely because
+//! the one in use is down.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -40,6 +41,8 @@ pub(super) struct PrimarySelection {
     failed_probes: IdMap<TargetId, Reason>,
     /// The targets that have been replicas or were enabled since they were last in use.
     trusted: BTreeSet<TargetId>,
+    /// The targets that this process has seen as primaries beside the one in use.
+    seen_beside: BTreeSet<TargetId>,
     pub(super) history: PrimaryHistory,
 }
 
@@ -95,6 +98,11 @@ impl PrimarySelection {
     /// Lets a target take over, whatever it has been before.
     pub(super) fn trust(&mut self, target: &Target) {
         self.trusted.insert(target.id);
+        self.forget(target);
+    }
+
+    fn forget(&mut self, target: &Target) {
+        self.seen_beside.remove(&target.id);
         self.history.replaced.retain(|key| !is_key_of(key, target));
         self.history.rivals.retain(|key| !is_key_of(key, target));
     }
@@ -104,20 +112,28 @@ impl PrimarySelection {
         let failed = |target: &Target| Some((target.id, *self.failed_probes.get(&target.id)?));
         self.failed_probes = targets.iter().filter_map(|target| failed(target)).collect();
         self.trusted.retain(|id| targets.iter().any(|target| target.id == *id));
+        self.seen_beside.retain(|id| targets.iter().any(|target| target.id == *id));
         for target in targets {
             if self.is_replica(target) {
                 self.trust(target);
             }
         }
 
-        // A source may list only the current primary, so a server that returns to the list has been
-        // a replica meanwhile. An empty list is that of a source which has yet to respond.
+        // A source may list only the current primary, so its successor is no rival. An empty list is
+        // that of a source which has yet to respond.
         let listed = || targets.iter().filter(|target| is_member(target));
         if !has_transient_targets(config) && listed().next().is_some() {
-            let is_listed = |key: &String| listed().any(|target| is_key_of(key, target));
-            self.history.last.take_if(|key| !is_listed(key));
-            self.history.replaced.retain(is_listed);
-            self.history.rivals.retain(is_listed);
+            if !listed().any(|target| self.is_last(target)) {
+                self.history.rivals.clear();
+            }
+            self.history.rivals.retain(|key| listed().any(|target| is_key_of(key, target)));
+        }
+
+        // A demoted primary follows its successor, which may have been a replica while we were stopped.
+        if targets.iter().any(|target| self.is_last(target) && self.is_replica(target)) {
+            let unseen = targets.iter().filter(|target| !self.seen_beside.contains(&target.id));
+            let successors: Vec<_> = unseen.filter(|target| self.is_primary(target)).collect();
+            self.history.replaced.retain(|key| !successors.iter().any(|one| is_key_of(key, one)));
         }
     }
 
@@ -132,10 +148,13 @@ impl PrimarySelection {
             .min_by_key(|one| (!self.is_last(one), Some(one.id) != self.selected, one.priority))
     }
 
-    /// Records the primary in use, and that it replaces the previous one.
+    /// Records the primary in use, and that it replaces the previous one if it has been promoted. Other
+    /// successors may have the same data, as on a shared disk.
     fn set_last(&mut self, config: &evenkeel_config::Pool, primary: &Target, all: &[Arc<Target>]) {
         let previous = self.history.last.replace(key_of(config, primary, all));
-        if let Some(previous) = previous {
+        if let Some(previous) = previous
+            && self.trusted.contains(&primary.id)
+        {
             let mut trusted = all.iter().filter(|target| self.trusted.contains(&target.id));
             if !trusted.any(|target| is_key_of(&previous, target)) {
                 remember(&mut self.history.replaced, previous);
@@ -153,7 +172,15 @@ impl PrimarySelection {
         all: &[Arc<Target>],
     ) {
         for other in all.iter().filter(|other| other.id != primary.id) {
-            if self.is_primary(other) && !self.trusted.contains(&other.id) {
+            if !self.is_primary(other) || self.trusted.contains(&other.id) {
+                continue;
+            }
+
+            // Two agents or connection poolers may lead to one server.
+            if other.live.server().is_some_and(|own| Some(own) == primary.live.server()) {
+                self.forget(other);
+            } else {
+                self.seen_beside.insert(other.id);
                 remember(&mut self.history.rivals, key_of(config, other, all));
             }
         }

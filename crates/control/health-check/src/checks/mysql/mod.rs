@@ -16,6 +16,7 @@ use self::packet::{Connection, EOF, Greeting, LoginRequest, OK, ServerError};
 use crate::checks::line_protocol::close;
 use crate::checks::starttls::{self, StartTls};
 use crate::error::ProbeError;
+use crate::server_identity::ServerIdentity;
 use crate::spec::CheckDestination;
 use crate::transport::Transport;
 use crate::unanswered::UnansweredConnections;
@@ -31,9 +32,9 @@ const COM_QUERY: u8 = 3;
 /// A statement without effect. Unlike a ping or `SELECT 1`, it fails on a Galera node that is not
 /// ready.
 const READY_QUERY: &str = "DO 1";
-/// Replicas of Amazon Aurora set only `innodb_read_only`.
-const ROLE_QUERY: &str =
-    "SHOW GLOBAL VARIABLES WHERE Variable_name IN ('read_only', 'innodb_read_only')";
+/// Replicas of Amazon Aurora set only `innodb_read_only`. The other variables identify the server.
+const ROLE_QUERY: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN \
+    ('read_only', 'innodb_read_only', 'server_id', 'hostname', 'port')";
 
 /// What to ask of a server.
 #[derive(Clone, Copy)]
@@ -42,6 +43,7 @@ pub(crate) struct MysqlCheck<'a> {
     pub(crate) database: Option<&'a str>,
     pub(crate) role: ReplicationRole,
     pub(crate) call: &'a CheckDestination,
+    pub(crate) server: &'a ServerIdentity,
 }
 
 impl MysqlCheck<'_> {
@@ -149,7 +151,12 @@ impl MysqlCheck<'_> {
         if self.role == ReplicationRole::Any {
             return Ok(());
         }
-        let rows = query(connection, ROLE_QUERY).await?;
+        let is_flag = |row: &[u8]| row.windows(9).any(|word| word == b"read_only");
+        let all = query(connection, ROLE_QUERY).await?;
+        let (rows, identity): (Vec<_>, Vec<_>) = all.into_iter().partition(|row| is_flag(row));
+        if !identity.is_empty() {
+            self.server.set(&identity);
+        }
         if rows.is_empty() {
             return Err(ProbeError::with_detail(Reason::ProbeFailed, "it has no `read_only`"));
         }

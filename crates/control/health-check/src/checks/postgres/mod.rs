@@ -14,6 +14,7 @@ use self::error::ServerError;
 use crate::checks::line_protocol::{close, receive, send};
 use crate::checks::starttls::{self, Secured, StartTls};
 use crate::error::ProbeError;
+use crate::server_identity::ServerIdentity;
 use crate::transport::Transport;
 
 /// The maximum size of one message; an error with all its details has a few hundred bytes.
@@ -29,6 +30,7 @@ pub(crate) struct PostgresCheck<'a> {
     pub(crate) database: Option<&'a str>,
     pub(crate) role: ReplicationRole,
     pub(crate) tls: Option<&'a StartTls>,
+    pub(crate) server: &'a ServerIdentity,
 }
 
 impl PostgresCheck<'_> {
@@ -123,7 +125,7 @@ impl<'t> Session<'t> {
         }
         let result = match check.role {
             ReplicationRole::Any => Ok(()),
-            role => self.expect_role(role).await,
+            role => self.expect_role(role, check.server).await,
         };
         // Errors do not affect the result.
         let terminate = self.send(|out| {
@@ -239,13 +241,21 @@ impl<'t> Session<'t> {
         }
     }
 
-    async fn expect_role(&mut self, role: ReplicationRole) -> Result<(), ProbeError> {
-        self.send(|out| frontend::query("SELECT pg_is_in_recovery()", out)).await?;
+    async fn expect_role(
+        &mut self,
+        role: ReplicationRole,
+        server: &ServerIdentity,
+    ) -> Result<(), ProbeError> {
+        let query = "SELECT pg_postmaster_start_time(), pg_is_in_recovery()";
+        self.send(|out| frontend::query(query, out)).await?;
         let mut is_replica = None;
         // PgBouncer drops its connection to the server if a client leaves before the query's end.
         loop {
             match self.next_message().await? {
-                Some(Message::DataRow(row)) => is_replica = Some(is_true(&row)),
+                Some(Message::DataRow(row)) => {
+                    is_replica = Some(is_true(&row));
+                    server.set(&row.buffer());
+                }
                 Some(Message::ReadyForQuery(_)) if is_replica.is_some() => break,
                 Some(Message::ReadyForQuery(_)) | None => return Err(Reason::ProbeFailed.into()),
                 Some(_) => {}
@@ -259,8 +269,7 @@ impl<'t> Session<'t> {
     }
 }
 
-/// Whether the first column is true, as text.
+/// Whether the last column is true, as text.
 fn is_true(row: &DataRowBody) -> bool {
-    // The length of the only value, and the value.
     row.buffer().last() == Some(&b't')
 }

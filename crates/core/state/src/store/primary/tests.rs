@@ -114,6 +114,58 @@ fn a_rival_takes_over_only_from_a_primary_that_is_demoted_or_drained() {
 }
 
 #[test]
+fn two_ways_to_one_server_stand_in_for_each_other() {
+    let registry = registry("");
+    for target in &registry.snapshot().pools["db"].targets {
+        target.live.set_server(std::num::NonZeroU64::new(7));
+    }
+    assert_eq!(probe(&registry, &[(0, OK), (1, OK), (0, LOST), (0, LOST)]), [1]);
+    assert_eq!(probe(&registry, &[(0, OK), (1, LOST), (1, LOST)]), [0]);
+}
+
+#[test]
+fn servers_that_run_in_turns_may_fail_back() {
+    let registry = registry("");
+    assert_eq!(probe(&registry, &[(1, LOST), (1, LOST), (0, OK)]), [0]);
+    assert_eq!(probe(&registry, &[(0, LOST), (0, LOST), (1, OK)]), [1]);
+    assert_eq!(probe(&registry, &[(1, LOST), (1, LOST), (0, OK)]), [0]);
+}
+
+#[test]
+fn a_fail_back_during_a_restart_of_the_balancer_is_followed() {
+    let old = registry("");
+    fail_over(&old);
+
+    let new = registry("");
+    new.orders().restore_primary_histories(old.orders().primary_histories());
+    assert_eq!(probe(&new, &[(0, OK), (1, REPLICA)]), [0]);
+}
+
+#[test]
+fn a_replaced_primary_stays_unused_although_its_source_has_dropped_it() {
+    let registry = with_targets("discover.file = 'running.json'", "");
+    let list = |ports: &[u16]| {
+        let target =
+            |port| evenkeel_config::Target::new(format!("10.0.0.1:{port}").parse().unwrap());
+        registry.discovery().discovered("db", ports.iter().map(target).collect());
+        registry.flush();
+    };
+    let report = |port: u16, outcome| {
+        let pool = Arc::clone(&registry.snapshot().pools["db"]);
+        let has_port = |one: &Arc<Target>| one.address.to_string().ends_with(&format!(":{port}"));
+        probe(&registry, &[(pool.targets.iter().position(has_port).unwrap(), outcome)])
+    };
+    list(&[1, 2]);
+    report(1, OK);
+    report(2, REPLICA);
+    list(&[2]);
+    assert_eq!(report(2, OK).len(), 1);
+
+    list(&[1]);
+    assert!(report(1, OK).is_empty());
+}
+
+#[test]
 fn an_upgrade_during_an_outage_does_not_use_the_replaced_primary() {
     let old = registry("");
     fail_over(&old);
