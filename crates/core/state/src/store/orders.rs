@@ -189,6 +189,7 @@ impl RoutingState {
             });
             if is_discovered && !stays {
                 let name = target.unique_name(&before.targets).map(ToString::to_string);
+                let name = name.filter(|_| follows_name(address, target.admin_state));
                 for kind in target_kinds(target.admin_state, target.ends_affinity) {
                     pending.add(order(Some(address.to_string()), kind), name.clone(), now);
                 }
@@ -252,7 +253,8 @@ impl RoutingState {
 
             let is_listed = state.config.targets.iter().any(|one| one.address == *address);
             let is_discovered = !is_listed || is_contributed();
-            let name = if is_discovered { state.unique_name(address) } else { None };
+            let has_name = is_discovered && follows_name(address, member.admin_state);
+            let name = if has_name { state.unique_name(address) } else { None };
             for kind in target_kinds(member.admin_state, member.ends_affinity) {
                 all.push(entry(Some(address.to_string()), kind, is_discovered, name.clone()));
             }
@@ -327,6 +329,11 @@ impl PendingOrder {
         };
         found.map(|(_, target)| *target)
     }
+}
+
+/// An agent is drained so that it can be replaced, and its successor has the same name.
+fn follows_name(address: &TargetAddr, state: AdminState) -> bool {
+    state == AdminState::Disabled || !matches!(address, TargetAddr::Agent(_))
 }
 
 fn pool_kinds(state: PoolAdminState) -> impl Iterator<Item = OrderKind> {

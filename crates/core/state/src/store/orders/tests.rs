@@ -118,6 +118,14 @@ fn an_order_finds_a_restarted_agent_by_a_name_that_only_it_had() {
 
     assert!(connect(&[(3, "twin")]).is_empty());
     assert_eq!(connect(&[(3, "twin"), (4, "old"), (5, "twin")]), [format!("db {}", address(4))]);
+
+    let drain = TargetEdit { admin_state: Some(AdminState::Draining), ..TargetEdit::default() };
+    registry.targets().edit("db", &address(4), drain).unwrap();
+    connect(&[]);
+    connect(&[(6, "old")]);
+    let pool = std::sync::Arc::clone(&registry.snapshot().pools["db"]);
+    let successor = pool.targets.iter().find(|target| target.address == address(6));
+    assert_eq!(successor.unwrap().admin_state, AdminState::Enabled);
 }
 
 #[test]
