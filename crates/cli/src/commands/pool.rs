@@ -9,7 +9,7 @@ mod wake;
 use std::io::IsTerminal;
 
 use evenkeel_admin_api::{EditPool, Pool, pool_path};
-use evenkeel_types::PoolName;
+use evenkeel_types::{PoolName, Reason};
 
 use crate::cli::{DrainAction, GlobalArgs, MaintenanceCommand, PoolCommand};
 use crate::client::{ApiClient, ChangeRequest};
@@ -68,9 +68,15 @@ pub(crate) fn maintenance(
 
 /// Asks the balancer which pool is meant.
 fn resolve(client: &mut ApiClient, pool_or_site: &str) -> Result<PoolName, CliError> {
-    let pool: Pool = client.read(&pool_path(pool_or_site))?;
-    PoolName::parse_pool_or_endpoint(&pool.name)
-        .map_err(|error| CliError::failed(error.to_string()))
+    match client.read::<Pool>(&pool_path(pool_or_site)) {
+        Ok(pool) => PoolName::parse_pool_or_endpoint(&pool.name)
+            .map_err(|error| CliError::failed(error.to_string())),
+        // An order may wait for a pool that is away, and the change then ends it.
+        Err(error) if error.is(Reason::NotFound) => {
+            PoolName::parse_pool_or_endpoint(pool_or_site).map_err(|_| error.into())
+        }
+        Err(error) => Err(error.into()),
+    }
 }
 
 fn edit(client: &mut ApiClient, name: &PoolName, edit: EditPool) -> Result<String, CliError> {

@@ -9,11 +9,12 @@ use evenkeel_admin_api::{
     TargetState, drain_path, pool_path, target_path, targets_path,
 };
 use evenkeel_telemetry::humanize::plural;
+use evenkeel_types::Reason;
 
 use crate::cli::{
     DrainAction, GlobalArgs, SaveArgs, Target, TargetArgs, TargetIdentityArgs, TargetSettingsArgs,
 };
-use crate::client::{ApiClient, ChangeRequest};
+use crate::client::{ApiClient, ApiError, ChangeRequest};
 use crate::commands::drain::{Drain, DrainReporter, POLL_INTERVAL, WaitOptions, drain_report};
 use crate::exit::Exit;
 use crate::output::{self, CliError};
@@ -127,7 +128,12 @@ fn await_server(
     place: &TargetArgs,
     timeout: Duration,
 ) -> Result<(), CliError> {
-    let pool: Pool = client.read(&pool_path(place.pool.as_str()))?;
+    // For a pool or a target that is away, the change ends the order that waits for it.
+    let is_away = |error: &ApiError| error.is(Reason::NotFound) || error.is(Reason::BadInput);
+    let pool: Pool = match client.read(&pool_path(place.pool.as_str())) {
+        Err(error) if is_away(&error) => return Ok(()),
+        pool => pool?,
+    };
     // The next client starts an application that sleeps.
     if pool.check.is_some() || pool.sleep.is_some_and(|sleep| sleep != SleepStatus::Awake) {
         return Ok(());
@@ -136,7 +142,10 @@ fn await_server(
     let begun = Instant::now();
     let probe_path = format!("{}/probe", path(place));
     loop {
-        let failures: Vec<FailedProbe> = client.submit(ChangeRequest::post(&probe_path))?;
+        let failures: Vec<FailedProbe> = match client.submit(ChangeRequest::post(&probe_path)) {
+            Err(error) if is_away(&error) => return Ok(()),
+            failures => failures?,
+        };
         let Some(FailedProbe { probe, reason, .. }) = failures.first() else { return Ok(()) };
 
         if begun.elapsed() >= timeout {

@@ -60,7 +60,7 @@ use crate::access::login::LoginState;
 use crate::certificates::{CertificateRenewal, CertificateStore};
 use crate::clock::unix_time;
 use crate::events::EventKind;
-use crate::orders::{DatedOrder, GeneratedSecret, PrimaryHistory};
+use crate::orders::{DatedOrder, GeneratedSecret, Order, PrimaryHistory};
 use crate::pools::affinity_cookies::AffinityCookies;
 use crate::pools::affinity_table::AffinityTables;
 use crate::pools::deployed::{DeployedPools, DeployedTargets};
@@ -135,6 +135,8 @@ pub(crate) enum Command<'c> {
     RestorePrimaries(BTreeMap<String, PrimaryHistory>),
     /// An earlier process had these orders.
     RestoreOrders(&'c [DatedOrder]),
+    /// An operator has ended these orders, whose subjects are away.
+    EndWaitingOrders(&'c [Order]),
     /// An earlier process or another node signs with this secret.
     AdoptSecret(GeneratedSecret),
     /// An earlier process still uses these targets, which this one lacks.
@@ -475,6 +477,7 @@ impl RoutingState {
             Command::SelectPrimary { pool, target } => self.select_primary(pool, target),
             Command::RestorePrimaries(all) => self.restore_primary_histories(all),
             Command::RestoreOrders(orders) => self.restore_orders(orders, now),
+            Command::EndWaitingOrders(orders) => self.end_waiting_orders(orders),
             Command::AdoptSecret(secret) => self.adopt_secret(secret, now),
             Command::AddLeaving(targets) => self.add_leaving(targets, now),
             Command::ResumeMembers(pools) => self.resume_members(pools, now),

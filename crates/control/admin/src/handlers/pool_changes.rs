@@ -12,6 +12,7 @@ use evenkeel_types::TargetAddr;
 use serde::Deserialize;
 
 use crate::app::{ApiResult, PeerInfo, SharedState};
+use crate::control::ApiRejection;
 use crate::control::fleet::SharedEdit;
 use crate::extract::{EmptyBody, EmptyQuery, JsonObject, PathParams, QueryParams, bad_input};
 use crate::views::convert;
@@ -37,6 +38,12 @@ pub(crate) async fn edit(
         return Err(bad_input("the body changes nothing; set draining or maintenance"));
     }
     let edit = PoolEdit { draining: edit.draining, maintenance: edit.maintenance, pause_s: None };
+    if app.pool(&name).is_err() && app.registry.orders().end_for_absent_pool(&name, edit) {
+        app.record(&peer, "edit-pool", &name, Ok(()))?;
+        let message = format!("there is no pool {name:?} now, and it returns without that order");
+        return Err(ApiRejection::not_found(message).at("pool"));
+    }
+
     let result = app.edit_pool(&name, edit).await;
     app.record(&peer, "edit-pool", &name, result)?;
     let pool = app.pool(&name)?;

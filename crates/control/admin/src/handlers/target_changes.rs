@@ -74,9 +74,18 @@ pub(crate) async fn edit(
     _: EmptyQuery,
     JsonObject(edit): JsonObject<EditTarget>,
 ) -> ApiResult<(Extension<Kept>, Json<Target>)> {
-    let address = app.target_address(Some(&pool), &target)?;
     let save = edit.save;
     let edit = validate_edit(&edit)?;
+    let address = app.target_address(Some(&pool), &target);
+    let is_listed = address.as_ref().is_ok_and(|own| app.target_view(&pool, own).is_ok());
+    let is_enabled = edit.admin_state == Some(AdminState::Enabled);
+    if is_enabled && !is_listed && app.registry.orders().end_for_absent_target(&pool, &target) {
+        app.record(&peer, "edit-target", &format!("{pool} {target}"), Ok(()))?;
+        let message = format!("{target} is not in {pool} now, and is enabled when it returns");
+        return Err(ApiRejection::not_found(message).at("target"));
+    }
+
+    let address = address?;
     let request = EditRequest { pool: pool.clone(), address: address.clone(), edit, save };
     edit_and_record(&app, peer, "edit-target", request).await?;
     Ok((app.kept_change(&pool, &address, edit, save).await, app.target_view(&pool, &address)?))

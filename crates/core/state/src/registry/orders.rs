@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use super::Registry;
 use crate::clock::{unix_time, uptime};
-use crate::orders::{DatedOrder, GeneratedSecret, Order, PrimaryChoice, PrimaryHistory};
+use crate::orders::{DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice, PrimaryHistory};
 use crate::pools::identity::{pool_of_route, route_keys};
+use crate::pools::pool::PoolEdit;
 use crate::store::{ChangeOrigin, Command, ListedOrder, RoutingState};
 
 /// The times that the routing state lacks, since it has no wall clock.
@@ -66,6 +67,36 @@ impl OrderCommands<'_> {
         let mut times = self.0.order_times.lock();
         times.since.extend(orders.iter().map(|one| (one.order.clone(), one.since)));
         let _ = self.0.change(Command::RestoreOrders(orders), ChangeOrigin::Operator);
+    }
+
+    /// Ends the orders that wait for the target with this name or address. Returns whether there were any.
+    pub fn end_for_absent_target(self, pool: &str, target: &str) -> bool {
+        self.end_waiting(pool, |order, name| {
+            name == Some(target) || order.target.as_deref() == Some(target)
+        })
+    }
+
+    /// Ends the orders that wait for this pool, and that `edit` would end. Returns whether there were any.
+    pub fn end_for_absent_pool(self, pool: &str, edit: PoolEdit) -> bool {
+        self.end_waiting(pool, |order, _| {
+            let setting = match order.kind {
+                OrderKind::Maintenance => edit.maintenance,
+                OrderKind::Draining | OrderKind::Drained => edit.draining,
+                OrderKind::Paused(_) | OrderKind::Disabled => None,
+            };
+            order.target.is_none() && setting == Some(false)
+        })
+    }
+
+    fn end_waiting(self, pool: &str, is_meant: impl Fn(&Order, Option<&str>) -> bool) -> bool {
+        let ended: Vec<Order> = self.0.read(|store| {
+            let meant = store.waiting_orders(pool).filter(|(order, name)| is_meant(order, *name));
+            meant.map(|(order, _)| order.clone()).collect()
+        });
+        if ended.is_empty() {
+            return false;
+        }
+        self.0.change(Command::EndWaitingOrders(&ended), ChangeOrigin::Operator).is_ok()
     }
 
     /// Like [`Self::restore`] after an upgrade, in which the old process has passed the states of all

@@ -82,6 +82,22 @@ impl RoutingState {
         all
     }
 
+    /// The orders for a pool that wait for their subjects, each with the name of its target.
+    pub(crate) fn waiting_orders(
+        &self,
+        pool: &str,
+    ) -> impl Iterator<Item = (&Order, Option<&str>)> {
+        let of_pool = self.pending_orders.0.get(pool).into_iter().flatten();
+        of_pool.map(|pending| (&pending.order, pending.target_name.as_deref()))
+    }
+
+    pub(super) fn end_waiting_orders(&mut self, ended: &[Order]) {
+        for orders in self.pending_orders.0.values_mut() {
+            orders.retain(|pending| !ended.contains(&pending.order));
+        }
+        self.is_changed = true;
+    }
+
     /// Applies orders now, or once their discovered subjects appear.
     pub(super) fn restore_orders(&mut self, orders: &[DatedOrder], now: Duration) {
         let listed = |one: &DatedOrder| ListedOrder {

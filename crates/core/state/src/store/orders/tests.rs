@@ -144,4 +144,12 @@ fn orders_outlast_the_restart_of_a_container_with_its_own_pool() {
     assert!(closed(&registry).is_empty());
     start();
     assert_eq!(closed(&registry), ["shop", "shop 10.0.0.2:80"]);
+
+    registry.sources().contribute("test", None);
+    assert!(closed(&registry).is_empty());
+    let off = PoolEdit { maintenance: Some(false), ..PoolEdit::default() };
+    assert!(registry.orders().end_for_absent_pool("shop", off));
+    assert!(registry.orders().end_for_absent_target("shop", "10.0.0.2:80"));
+    start();
+    assert!(closed(&registry).is_empty());
 }
