@@ -1,9 +1,11 @@
 //! Files with keys, tokens and passwords that are emptied, unreadable or broken.
 
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 
 use evenkeel_testkit::{
-    AdminClient, Config, Origin, TempDir, WAIT_TIMEOUT, reserve_port, skip, wait_until,
+    AdminClient, Config, Evenkeel, Origin, ReservedPort, TempDir, WAIT_TIMEOUT, reserve_port, skip,
+    wait_until,
 };
 
 use super::helpers::{KEYS, PASSWORD, USERS, bearer, get};
@@ -57,27 +59,54 @@ fn a_source_without_keys_verifies_no_token() {
     wait_until("the keys", WAIT_TIMEOUT, || reason("/pem") == "-");
 }
 
-#[test]
-fn a_changed_password_file_that_only_root_can_read_admits_nobody() {
-    if !evenkeel_net::process::is_root() {
-        skip!("only root has privileges to drop");
-    }
-    let (origin, dir) = (Origin::start("a"), TempDir::new());
-    let port = reserve_port();
-    let users = std::fs::read_to_string(USERS).unwrap();
-    let file = dir.write("users", &users);
-    let set_mode =
-        |path, mode| std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
+fn set_mode(path: &Path, mode: u32) {
+    std::fs::set_permissions(path, PermissionsExt::from_mode(mode)).unwrap();
+}
+
+/// Starts a balancer that drops its privileges, with a password file in `dir` that only root can read.
+fn start_with_roots_file(origin: &Origin, dir: &TempDir, admin: &ReservedPort) -> Evenkeel {
+    let file = dir.write("users", &std::fs::read_to_string(USERS).unwrap());
     set_mode(dir.path(), 0o755);
     set_mode(&file, 0o600);
 
-    let config = Config::http()
-        .target(&origin)
-        .top_level(dir.expand("state_dir = '{dir}/state'"))
-        .route("path = '/'", format!("pool = 'app'\nbasic_auth.users = {file:?}"))
-        .append(format!("[admin]\nbind = '{port}'"))
-        .append("[privileges]\nuser = '4711'\ngroup = '4712'");
-    let proxy = start(config);
+    start(
+        Config::http()
+            .target(origin)
+            .top_level(dir.expand("state_dir = '{dir}/state'"))
+            .route("path = '/'", format!("pool = 'app'\nbasic_auth.users = {file:?}"))
+            .append(format!("[admin]\nbind = '{admin}'"))
+            .append("[privileges]\nuser = '4711'\ngroup = '4712'"),
+    )
+}
+
+#[test]
+fn a_password_file_that_only_root_can_read_is_followed() {
+    if !evenkeel_net::process::is_root() {
+        skip!("only root has privileges to drop");
+    }
+    let (origin, dir, port) = (Origin::start("a"), TempDir::new(), reserve_port());
+    let proxy = start_with_roots_file(&origin, &dir, &port);
+    let status = || get(&proxy, "/", &[PASSWORD]).status;
+    assert_eq!(status(), 200);
+
+    let users = std::fs::read_to_string(USERS).unwrap();
+    for (text, expected) in [("", 401), (&*users, 200)] {
+        std::fs::write(dir.path().join("users"), text).unwrap();
+        wait_until("the change", WAIT_TIMEOUT, || status() == expected);
+    }
+}
+
+#[test]
+fn a_changed_password_file_that_cannot_be_read_admits_nobody() {
+    if !evenkeel_net::process::is_root() {
+        skip!("only root has privileges to drop");
+    }
+    let (origin, dir, port) = (Origin::start("a"), TempDir::new(), reserve_port());
+    // Root's helper opens nothing in a folder of the balancer's user.
+    std::os::unix::fs::chown(dir.path(), Some(4711), None).unwrap();
+    let proxy = start_with_roots_file(&origin, &dir, &port);
+    let users = std::fs::read_to_string(USERS).unwrap();
+    let file = dir.path().join("users");
     let status = || get(&proxy, "/", &[PASSWORD]).status;
     assert_eq!(status(), 200);
 
