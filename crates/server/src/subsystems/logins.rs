@@ -59,7 +59,9 @@ impl StoredLogins {
             is_handed_over: AtomicBool::new(false),
         };
 
-        if let Some(path) = store.path() {
+        if let Some(path) = store.path()
+            && path.exists()
+        {
             let renewals = Arc::clone(balancer.registry.renewals());
             let _ = timeout(DISK_TIMEOUT, spawn_blocking(move || read(&path, &renewals))).await;
         }
@@ -73,8 +75,12 @@ impl StoredLogins {
     }
 
     async fn store_changes(self: Arc<Self>) {
-        let mut changes = self.balancer.registry.renewals().subscribe();
-        changes.mark_changed();
+        let renewals = self.balancer.registry.renewals();
+        let mut changes = renewals.subscribe();
+        // The old process of an upgrade may have passed records that the file lacks.
+        if !renewals.export(&mut 0).is_empty() {
+            changes.mark_changed();
+        }
         let mut is_failing = false;
 
         while changes.changed().await.is_ok() {
