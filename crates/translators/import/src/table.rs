@@ -299,6 +299,11 @@ impl Table {
         Some(&self.entry(path)?.line)
     }
 
+    /// The last line that the table as a whole comes from, such as its `location`.
+    pub(crate) fn block_line(&self) -> Option<&Line> {
+        self.lines.last()
+    }
+
     /// The line for a note about the whole table.
     pub(crate) fn source(&self) -> Option<&Line> {
         self.entries.first().map(|entry| &entry.line).or(self.lines.last())

@@ -74,7 +74,7 @@ fn keeps_path(table: &Table) -> bool {
 /// holds for nginx's `location ^~`, unless a guarded location lies within it.
 fn serves_open_folder(route: &Route, earlier: &[Route]) -> bool {
     let has_inner_guard = |other: &Route| guards_a_part(other) && other.when.overlaps(&route.when);
-    route.table.source().is_some_and(|line| line.word(1) == "^~")
+    route.table.block_line().is_some_and(|line| line.word(1) == "^~")
         && route.table.has(key!("files"))
         && !earlier.iter().any(has_inner_guard)
 }
