@@ -22,6 +22,9 @@ use crate::statement::{Line, Note, Source, Status, collect_notes};
 use crate::table::{Block, Content, Header, Item, Key, Origin, Style, Table};
 use crate::values::{is_bare, list, replacement, text};
 
+/// certbot creates this folder, and everybody may read it.
+pub(crate) const CERTBOT_FOLDER: &str = "/var/lib/letsencrypt";
+
 /// The name of an empty pool. Listeners that cannot send a local response reject clients by routing
 /// to it.
 const REJECT_POOL_NAME: &str = "refused";

@@ -8,16 +8,14 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use crate::draft::DraftConfig;
+use crate::draft::{CERTBOT_FOLDER, DraftConfig};
 use crate::pattern::Pattern;
 use crate::request_set::{Field, RequestSet};
-use crate::routes::{RequestCase, Route};
+use crate::routes::RequestCase;
 use crate::statement::{Challenges, Line, Source, flattened};
 use crate::table::Table;
 
 const CONFIG_FOLDER: &str = "/etc/letsencrypt";
-/// certbot creates this folder, and everybody may read it.
-const WORK_FOLDER: &str = "/var/lib/letsencrypt";
 const CHALLENGE_PATH: &str = "/.well-known/acme-challenge/";
 
 /// A certificate of certbot whose renewal depends on the original.
@@ -127,11 +125,6 @@ pub(crate) fn challenge_route(
     })
 }
 
-/// Whether a route only serves the folder that a switch gives to certbot.
-pub(crate) fn is_challenge_route(route: &Route) -> bool {
-    route.table.string(key!("files.root")) == Some(WORK_FOLDER)
-}
-
 /// The original may serve the challenges of other hosts itself.
 fn is_for_certificate(case: &mut RequestCase, block: &Line, binds: &[String]) -> bool {
     let certificates = || block.challenges.iter().filter(|own| has_port(binds, own.port));
@@ -177,7 +170,8 @@ impl Lineage {
             let value = pairs.find(|(key, _)| key.trim() == name).map_or("", |(_, value)| value);
             value.trim().trim_end_matches(',')
         };
-        let folder = Some(setting("work_dir")).filter(|own| !own.is_empty()).unwrap_or(WORK_FOLDER);
+        let folder =
+            Some(setting("work_dir")).filter(|own| !own.is_empty()).unwrap_or(CERTBOT_FOLDER);
 
         // An nginx behind another balancer goes on reading its own files.
         let is_of_original = |name| program == "nginx" && setting(name) == "nginx";

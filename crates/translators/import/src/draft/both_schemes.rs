@@ -3,8 +3,7 @@
 
 use std::collections::{HashMap, HashSet};
 
-use super::Listener;
-use crate::certbot::renewals::is_challenge_route;
+use super::{CERTBOT_FOLDER, Listener};
 use crate::routes::Route;
 use crate::site::Site;
 
@@ -47,6 +46,10 @@ impl<'d> BothSchemes<'d> {
     pub(super) fn counterpart(&self, position: Position) -> Option<(&'d Site, &'d str)> {
         self.counterparts.get(&position).copied()
     }
+}
+
+fn is_challenge_route(route: &Route) -> bool {
+    route.table.string(key!("files.root")) == Some(CERTBOT_FOLDER)
 }
 
 fn serve_alike(plain: &Site, secure: &Site) -> bool {
