@@ -9,7 +9,7 @@ mod wake;
 use std::io::IsTerminal;
 
 use evenkeel_admin_api::{EditPool, Pool, pool_path};
-use evenkeel_types::{PoolName, Reason};
+use evenkeel_types::PoolName;
 
 use crate::cli::{DrainAction, GlobalArgs, MaintenanceCommand, PoolCommand};
 use crate::client::{ApiClient, ChangeRequest};
@@ -26,7 +26,10 @@ pub(crate) fn run(global: &GlobalArgs, command: &PoolCommand) -> Result<Exit, Cl
     | PoolCommand::Wake(place)
     | PoolCommand::Pause { place, .. }
     | PoolCommand::Resume { place, .. }) = command;
-    let name = resolve(client, &place.pool)?;
+    let name = match command {
+        PoolCommand::Enable(_) => resolve_or_absent(client, &place.pool)?,
+        _ => resolve(client, &place.pool)?,
+    };
 
     match command {
         PoolCommand::Drain { .. } | PoolCommand::Enable(_) => {}
@@ -61,22 +64,25 @@ pub(crate) fn maintenance(
 ) -> Result<Exit, CliError> {
     let client = &mut ApiClient::new(global)?;
     let (MaintenanceCommand::On(place) | MaintenanceCommand::Off(place)) = command;
-    let name = resolve(client, &place.pool)?;
+    let name = match command {
+        MaintenanceCommand::On(_) => resolve(client, &place.pool)?,
+        MaintenanceCommand::Off(_) => resolve_or_absent(client, &place.pool)?,
+    };
     let maintenance = Some(matches!(command, MaintenanceCommand::On(_)));
     output::print(&edit(client, &name, EditPool { draining: None, maintenance })?)
 }
 
 /// Asks the balancer which pool is meant.
 fn resolve(client: &mut ApiClient, pool_or_site: &str) -> Result<PoolName, CliError> {
-    match client.read::<Pool>(&pool_path(pool_or_site)) {
-        Ok(pool) => PoolName::parse_pool_or_endpoint(&pool.name)
-            .map_err(|error| CliError::failed(error.to_string())),
-        // An order may wait for a pool that is away, and the change then ends it.
-        Err(error) if error.is(Reason::NotFound) => {
-            PoolName::parse_pool_or_endpoint(pool_or_site).map_err(|_| error.into())
-        }
-        Err(error) => Err(error.into()),
-    }
+    let pool: Pool = client.read(&pool_path(pool_or_site))?;
+    PoolName::parse_pool_or_endpoint(&pool.name)
+        .map_err(|error| CliError::failed(error.to_string()))
+}
+
+/// Like [`resolve`], for a change that ends an order. Such an order may wait for a pool that is away.
+fn resolve_or_absent(client: &mut ApiClient, pool_or_site: &str) -> Result<PoolName, CliError> {
+    resolve(client, pool_or_site)
+        .or_else(|error| PoolName::parse_pool_or_endpoint(pool_or_site).or(Err(error)))
 }
 
 fn edit(client: &mut ApiClient, name: &PoolName, edit: EditPool) -> Result<String, CliError> {
