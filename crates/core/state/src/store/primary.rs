@@ -41,8 +41,6 @@ pub(super) struct PrimarySelection {
     failed_probes: IdMap<TargetId, Reason>,
     /// The targets that have been replicas or were enabled since they were last in use.
     trusted: BTreeSet<TargetId>,
-    /// The targets that this process has seen as primaries beside the one in use.
-    seen_beside: BTreeSet<TargetId>,
     pub(super) history: PrimaryHistory,
 }
 
@@ -102,7 +100,6 @@ impl PrimarySelection {
     }
 
     fn forget(&mut self, target: &Target) {
-        self.seen_beside.remove(&target.id);
         self.history.replaced.retain(|key| !is_key_of(key, target));
         self.history.rivals.retain(|key| !is_key_of(key, target));
     }
@@ -112,7 +109,6 @@ impl PrimarySelection {
         let failed = |target: &Target| Some((target.id, *self.failed_probes.get(&target.id)?));
         self.failed_probes = targets.iter().filter_map(|target| failed(target)).collect();
         self.trusted.retain(|id| targets.iter().any(|target| target.id == *id));
-        self.seen_beside.retain(|id| targets.iter().any(|target| target.id == *id));
         for target in targets {
             if self.is_replica(target) {
                 self.trust(target);
@@ -131,8 +127,10 @@ impl PrimarySelection {
 
         // A demoted primary follows its successor, which may have been a replica while we were stopped.
         if targets.iter().any(|target| self.is_last(target) && self.is_replica(target)) {
-            let unseen = targets.iter().filter(|target| !self.seen_beside.contains(&target.id));
-            let successors: Vec<_> = unseen.filter(|target| self.is_primary(target)).collect();
+            let is_rival =
+                |target: &Target| self.history.rivals.iter().any(|key| is_key_of(key, target));
+            let primaries = targets.iter().filter(|target| self.is_primary(target));
+            let successors: Vec<_> = primaries.filter(|target| !is_rival(target)).collect();
             self.history.replaced.retain(|key| !successors.iter().any(|one| is_key_of(key, one)));
         }
     }
@@ -180,7 +178,6 @@ impl PrimarySelection {
             if other.live.server().is_some_and(|own| Some(own) == primary.live.server()) {
                 self.forget(other);
             } else {
-                self.seen_beside.insert(other.id);
                 remember(&mut self.history.rivals, key_of(config, other, all));
             }
         }

@@ -134,7 +134,7 @@ fn servers_that_run_in_turns_may_fail_back() {
 #[test]
 fn a_fail_back_during_a_restart_of_the_balancer_is_followed() {
     let old = registry("");
-    fail_over(&old);
+    assert_eq!(probe(&old, &[(0, OK), (1, REPLICA), (0, LOST), (0, LOST), (1, OK)]), [1]);
 
     let new = registry("");
     new.orders().restore_primary_histories(old.orders().primary_histories());
