@@ -37,18 +37,18 @@ export function checkRemovals(patch: SiteKeys, fields: Fields, saved: SavedSite)
     throw new ApiError("bad-input", `The site has the user ${foreign} from ${saved.effective[guardOf(keysInEffect(saved))]?.origin}. Remove it there, in the view Configuration.`);
   }
 
+  for (const [key, { origin }] of Object.entries(saved.effective)) {
+    if (patch[key] === null && !(key in saved.keys)) {
+      throw new ApiError("bad-input", `The site has ${key} from ${origin}. Remove it there, in the view Configuration.`);
+    }
+  }
+
   // The lists `deny` of a site and of its snippets are joined.
   const ownNetworks = words(fieldsOf(saved.keys).deny);
   const inherited = words(fieldsOf(keysInEffect(saved)).deny).filter((network) => !ownNetworks.includes(network));
   const network = inherited.find((one) => !words(fields.deny).includes(one));
   if (network !== undefined) {
     throw new ApiError("bad-input", `The site denies ${network} by ${saved.effective.deny?.origin}. Remove it there, in the view Configuration.`);
-  }
-
-  for (const [key, { origin }] of Object.entries(saved.effective)) {
-    if (patch[key] === null && !(key in saved.keys)) {
-      throw new ApiError("bad-input", `The site has ${key} from ${origin}. Remove it there, in the view Configuration.`);
-    }
   }
 }
 
