@@ -139,3 +139,16 @@ fn a_site_is_not_redirected_if_a_trusted_proxy_reports_https() {
         assert_eq!(printed.contains("gets it"), expected != "308", "{words:?}: {printed}");
     }
 }
+
+#[test]
+fn a_rule_can_pass_on_the_scheme_of_an_untrusted_peer() {
+    let origin = Origin::start("a");
+    let rule = "headers.request.set.x-forwarded-proto = '{header:x-forwarded-proto}'";
+    let config = Config::http().target(&origin).listener("http.trust_forwarded = '192.0.2.1'");
+    let proxy = start(config.route("path = '/**'", format!("pool = 'app'\n{rule}")));
+
+    let mut client = Client::connect(proxy.web());
+    client.send("GET / HTTP/1.1\r\nhost: a\r\nx-forwarded-proto: https\r\n\r\n");
+    assert_eq!(client.response("GET").status, 200);
+    assert_eq!(origin.journal().last().unwrap().header("x-forwarded-proto"), Some("https"));
+}

@@ -254,6 +254,16 @@ impl Listener {
         self.http().is_some_and(|http| http.settings.trust_forwarded != ForwardedTrust::Off)
     }
 
+    /// Whether it trusts proxies, and the choice of a route may depend on their `X-Forwarded-Proto`.
+    pub fn routes_by_forwarded_scheme(&self) -> bool {
+        let mut conditions = self.routes().iter().map(|route| &route.when);
+        self.trusts_forwarded()
+            && conditions.any(|when| {
+                let mut names = when.headers.iter().map(|(name, _)| name);
+                !when.constraints.is_empty() || names.any(|name| name == "x-forwarded-proto")
+            })
+    }
+
     /// Whether the file makes it redirect every request, as `tls.redirect_from` does.
     pub fn only_redirects(&self) -> bool {
         let mut own = self.routes().iter().filter(|route| route.origin.is_none());

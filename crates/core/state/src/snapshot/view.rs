@@ -188,6 +188,8 @@ pub struct ListenerView {
     pub identity_headers: Arc<evenkeel_config::IdentityHeaders>,
     /// Further such headers, of other listeners and pools with the same targets.
     pub foreign_identities: super::foreign_identities::ForeignIdentities,
+    /// See [`evenkeel_config::Listener::routes_by_forwarded_scheme`].
+    pub routes_by_forwarded_scheme: bool,
     /// All listeners that have a login, maybe including this one.
     pub login_listeners: Arc<[super::login_listeners::LoginListener]>,
     /// The routes that change the handshakes for their hosts.

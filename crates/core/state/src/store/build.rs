@@ -241,6 +241,7 @@ fn build_listener(
         handshakes: compiled.handshakes,
         identity_headers: compiled.identity_headers,
         foreign_identities: ForeignIdentities::default(),
+        routes_by_forwarded_scheme: config.routes_by_forwarded_scheme(),
         login_listeners: Arc::default(),
         zones: None,
         offences: compiled.offences,

@@ -24,7 +24,7 @@ impl ParseContext<'_> {
                 FieldKind::Other => field.hop,
                 FieldKind::ClientCert => self.verifies_clients() || !self.trusts_peer(),
                 FieldKind::XForwardedProto => {
-                    self.view.config.trusts_forwarded() && !self.trusts_peer()
+                    self.view.routes_by_forwarded_scheme && !self.trusts_peer()
                 }
                 _ => false,
             });
