@@ -200,6 +200,12 @@ fn a_location_that_is_exempt_from_a_guard_stays_open() {
         (format!("location /docs/ {{ {proxy} }} location / {{ {PASSWORD} {proxy} }}"), 401),
         (format!("location ^~ /docs/ {{ {proxy} }} location ~ svg {{ deny all; }}"), 403),
         (format!("location ^~ /docs/ {{ {proxy} }} location ~ svg {{ {PASSWORD} {proxy} }}"), 401),
+        (
+            format!(
+                "location ^~ /docs/ {{ proxy_pass {{app}}/v1/; }} location ~ svg {{ {PASSWORD} {proxy} }}"
+            ),
+            401,
+        ),
         ("location ^~ /docs/ {} location ~ svg { deny all; }".to_owned(), 403),
     ] {
         // The second server becomes a site.

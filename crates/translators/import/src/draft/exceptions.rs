@@ -53,7 +53,7 @@ fn mark_up_to(routes: &mut [Route]) {
     let Some((last, earlier)) = routes.split_last_mut() else { return };
     let pool = last.table.value(key!("pool"));
     for Route { table, .. } in earlier {
-        if pool.is_some() && table.value(key!("pool")) == pool && keeps_path(table) {
+        if pool.is_some() && table.value(key!("pool")) == pool && checks_one_path(table) {
             serve_guarded(table);
         }
     }
@@ -66,8 +66,12 @@ fn serve_guarded(table: &mut Table) {
     }
 }
 
-fn keeps_path(table: &Table) -> bool {
-    !OTHER_PATHS.iter().chain(&PATH_REWRITES).any(|key| table.has(key))
+/// Whether the original checks no other path of the route's requests. nginx does not check the path
+/// that a `proxy_pass` with a URI makes.
+fn checks_one_path(table: &Table) -> bool {
+    let is_of_proxy_pass = |key: &str| table.line(key).is_some_and(|line| line.is("proxy_pass"));
+    let mut rewrites = PATH_REWRITES.into_iter().filter(|key| table.has(key));
+    rewrites.all(is_of_proxy_pass) && !OTHER_PATHS.iter().any(|key| table.has(key))
 }
 
 /// Whether a route serves files, and its index files can meet no guard in the original either. That
@@ -96,7 +100,7 @@ fn avoids(route: &Route, guarded: &Route, earlier: &[Route]) -> bool {
     }
     let is_ordered = route.order.is_some()
         && (route.when.texts.contains_key(&Field::Path) || !route.when.from.is_empty());
-    if is_ordered || guarded.when.covers(&route.when) || !keeps_path(&route.table) {
+    if is_ordered || guarded.when.covers(&route.when) || !checks_one_path(&route.table) {
         return false;
     }
 
