@@ -30,7 +30,7 @@ const MAX_FILE_BYTES: usize = 512 << 20;
 const MIN_APPENDED: usize = 1_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_secs(10);
-/// A hung disk delays a start or a shutdown by at most this time.
+/// The longest wait for reading the file at a start, or for writing it at a shutdown.
 const DISK_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct StoredLogins {

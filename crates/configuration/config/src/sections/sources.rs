@@ -254,14 +254,21 @@ impl Listener {
         self.http().is_some_and(|http| http.settings.trust_forwarded != ForwardedTrust::Off)
     }
 
-    /// Whether it trusts proxies, and the choice of a route may depend on their `X-Forwarded-Proto`.
+    /// Whether the listener trusts proxies, and may choose a route by their `X-Forwarded-Proto`.
     pub fn routes_by_forwarded_scheme(&self) -> bool {
-        let mut conditions = self.routes().iter().map(|route| &route.when);
-        self.trusts_forwarded()
-            && conditions.any(|when| {
-                let mut names = when.headers.iter().map(|(name, _)| name);
-                !when.constraints.is_empty() || names.any(|name| name == "x-forwarded-proto")
-            })
+        if !self.trusts_forwarded() {
+            return false;
+        }
+
+        for route in self.routes() {
+            let names_header =
+                route.when.headers.iter().any(|(name, _)| name == "x-forwarded-proto");
+            // A constraint may test any header.
+            if names_header || !route.when.constraints.is_empty() {
+                return true;
+            }
+        }
+        false
     }
 
     /// Whether the file makes it redirect every request, as `tls.redirect_from` does.
