@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
+use std::time::Instant;
 
 use evenkeel_admin_api as api;
 use evenkeel_types::{ClientAddr, Reason};
@@ -160,6 +161,7 @@ fn connections_are_listed_and_closed() {
     let worker = test_api.worker();
     let pool = test_api.pool("app");
     let client = ClientAddr::Ip("192.0.2.7:1234".parse().unwrap());
+    let begun = Instant::now();
     let admitted = admit(&worker, "web", client);
     let held = lease(&pool, &worker, "192.0.2.7:1234");
     admitted.live.set_target(Some(held.target().id));
@@ -171,7 +173,8 @@ fn connections_are_listed_and_closed() {
     let seen: Vec<api::Connection> = test_api.read("/api/v1/connections");
     assert_eq!((seen[0].client.as_str(), seen[0].listener.as_str()), ("192.0.2.7:1234", "web"));
     assert_eq!(seen[0].target.as_deref(), Some(held.target().address.to_string().as_str()));
-    assert_eq!((seen[0].requests, seen[0].age_s), (3, 0));
+    assert_eq!(seen[0].requests, 3);
+    assert!(seen[0].age_s <= begun.elapsed().as_secs(), "{} s", seen[0].age_s);
     let second = admit(&worker, "sql", ClientAddr::Unix);
     let few = test_api.get("/api/v1/connections?limit=1");
     assert_eq!(
