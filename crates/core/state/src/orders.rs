@@ -48,6 +48,8 @@ pub struct SubjectIdentity {
     pub target_name: Option<String>,
     /// A hash of the route of a site within which the pool is written.
     pub route: Option<u64>,
+    /// The same of the site's other routes whose pools may get this pool's name once its route is removed.
+    pub siblings: Vec<u64>,
 }
 
 /// The target that a pool with a single primary uses. Times are in seconds since 1970.

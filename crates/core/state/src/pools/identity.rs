@@ -68,13 +68,36 @@ pub(crate) fn route_keys(
 
 /// The pool that belongs to the route with this key now. Routes that differ only in their later hosts
 /// have the same key, and are told apart by the `name` that the pool had.
-pub(crate) fn pool_of_route<'c>(
+fn pool_of_route<'c>(
     keys: &HashMap<&'c PoolName, u64>,
     name: &str,
     key: u64,
 ) -> Option<&'c PoolName> {
     let fitting = keys.iter().filter(|(_, own)| **own == key).map(|(pool, _)| *pool);
     fitting.min_by_key(|pool| (pool.as_str() != name, *pool))
+}
+
+/// A pool's name without the number that a site adds if an earlier route has that name.
+pub(crate) fn name_stem(name: &str) -> &str {
+    match name.rsplit_once('_') {
+        Some((stem, number)) if number.parse::<u32>().is_ok() => stem,
+        _ => name,
+    }
+}
+
+/// The present name of the pool that had `name` at the route with this key. `None` if that route is
+/// gone, and the name has passed to one of its `siblings`.
+pub(crate) fn follow_route<'n>(
+    keys: &HashMap<&'n PoolName, u64>,
+    name: &'n str,
+    key: u64,
+    siblings: &[u64],
+) -> Option<&'n str> {
+    if let Some(pool) = pool_of_route(keys, name, key) {
+        return Some(pool.as_str());
+    }
+    let is_taken = keys.iter().any(|(pool, key)| pool.as_str() == name && siblings.contains(key));
+    (!is_taken).then_some(name)
 }
 
 /// The name in `new` of each of these pools of `old`, or `None` for one that is gone. Unlike a

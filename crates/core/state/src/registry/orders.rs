@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Registry;
 use crate::clock::{unix_time, uptime};
 use crate::orders::{DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice, PrimaryHistory};
-use crate::pools::identity::{pool_of_route, route_keys};
+use crate::pools::identity::{follow_route, route_keys};
 use crate::pools::pool::PoolEdit;
 use crate::store::{ChangeOrigin, Command, ListedOrder, RoutingState};
 
@@ -45,21 +45,23 @@ impl OrderCommands<'_> {
         dated
     }
 
-    /// Gives the orders of an earlier process the names that the pools of their routes have now.
-    pub fn follow_routes(self, orders: &mut [DatedOrder]) {
+    /// Gives the orders of an earlier process the names that the pools of their routes have now, and
+    /// removes those whose names have passed to other routes.
+    pub fn follow_routes(self, orders: &mut Vec<DatedOrder>) {
         if orders.iter().all(|one| one.identity.route.is_none()) {
             return;
         }
 
         let snapshot = self.0.snapshot();
         let keys = route_keys(&snapshot.base, |_| true);
-        for DatedOrder { order, identity, .. } in orders {
-            if let Some(pool) =
-                identity.route.and_then(|key| pool_of_route(&keys, &order.pool, key))
-            {
-                order.pool = pool.to_string();
-            }
-        }
+        orders.retain_mut(|DatedOrder { order, identity, .. }| {
+            let Some(key) = identity.route else { return true };
+            let Some(name) = follow_route(&keys, &order.pool, key, &identity.siblings) else {
+                return false;
+            };
+            order.pool = name.to_owned();
+            true
+        });
     }
 
     /// Applies the orders of an earlier process.

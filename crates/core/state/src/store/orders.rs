@@ -12,7 +12,7 @@ use evenkeel_types::{PoolName, TargetAddr};
 
 use super::{PoolState, RoutingState};
 use crate::orders::{DatedOrder, GeneratedSecret, Order, OrderKind, SubjectIdentity};
-use crate::pools::identity::{follow_pools, route_keys};
+use crate::pools::identity::{follow_pools, name_stem, route_keys};
 use crate::pools::pool::{Pool, PoolAdminState, PoolEdit};
 use crate::pools::target::TargetOrigin;
 
@@ -64,20 +64,28 @@ impl RoutingState {
         let pools = self.pools.values().filter(|state| !state.is_removed);
         let mut all: Vec<_> = pools.flat_map(|state| self.orders_of(state)).collect();
         for pending in self.pending_orders.0.values().flatten().filter(|one| now < one.until) {
-            let identity =
-                SubjectIdentity { target_name: pending.target_name.clone(), route: None };
+            let identity = SubjectIdentity {
+                target_name: pending.target_name.clone(),
+                ..SubjectIdentity::default()
+            };
             all.push(ListedOrder { order: pending.order.clone(), is_discovered: true, identity });
         }
         if all.is_empty() {
             return all;
         }
 
-        let ordered: HashSet<&str> = all.iter().map(|one| one.order.pool.as_str()).collect();
-        let keys = route_keys(&self.base, |pool| ordered.contains(pool.as_str()));
-        let keys: HashMap<&str, u64> =
-            keys.iter().map(|(pool, key)| (pool.as_str(), *key)).collect();
-        for one in &mut all {
-            one.identity.route = keys.get(one.order.pool.as_str()).copied();
+        let ordered: HashSet<&str> = all.iter().map(|one| name_stem(&one.order.pool)).collect();
+        let mut by_stem = HashMap::<&str, BTreeMap<&str, u64>>::new();
+        for (pool, key) in route_keys(&self.base, |pool| ordered.contains(name_stem(pool.as_str())))
+        {
+            by_stem.entry(name_stem(pool.as_str())).or_default().insert(pool.as_str(), key);
+        }
+
+        for ListedOrder { order, identity, .. } in &mut all {
+            let Some(keys) = by_stem.get(name_stem(&order.pool)) else { continue };
+            identity.route = keys.get(order.pool.as_str()).copied();
+            let others = keys.iter().filter(|(pool, _)| **pool != order.pool);
+            identity.siblings = others.map(|(_, key)| *key).collect();
         }
         all
     }
@@ -256,7 +264,7 @@ impl RoutingState {
         let entry = |target, kind, is_discovered, target_name| ListedOrder {
             order: Order { pool: pool.to_owned(), target, kind },
             is_discovered,
-            identity: SubjectIdentity { target_name, route: None },
+            identity: SubjectIdentity { target_name, ..SubjectIdentity::default() },
         };
 
         let of_pool = pool_kinds(state.admin_state);

@@ -64,6 +64,8 @@ struct JsonOrder {
     target_name: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     route: Option<u64>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    siblings: Vec<u64>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -124,9 +126,18 @@ pub(super) fn write(path: &Path, content: &Content) -> io::Result<()> {
 fn print(content: &Content) -> io::Result<String> {
     let Content { listeners, orders, primaries, primary_histories, secret } = content.clone();
     let order = |DatedOrder { order, since, is_discovered, identity }| {
-        let SubjectIdentity { target_name, route } = identity;
+        let SubjectIdentity { target_name, route, siblings } = identity;
         let Order { pool, target, kind } = order;
-        JsonOrder { pool, target, kind, since, discovered: is_discovered, target_name, route }
+        JsonOrder {
+            pool,
+            target,
+            kind,
+            since,
+            discovered: is_discovered,
+            target_name,
+            route,
+            siblings,
+        }
     };
     let primary = |(pool, PrimaryChoice { address, chosen_at, held_since })| {
         (pool, JsonPrimary { address, chosen_at, held_since })
@@ -154,11 +165,13 @@ fn parse(text: &str) -> io::Result<Content> {
     let Json { listeners, orders, primaries, primary_histories, secret, .. } =
         serde_json::from_str(text)?;
     let order =
-        |JsonOrder { pool, target, kind, since, discovered, target_name, route }| DatedOrder {
-            order: Order { pool, target, kind },
-            since,
-            is_discovered: discovered,
-            identity: SubjectIdentity { target_name, route },
+        |JsonOrder { pool, target, kind, since, discovered, target_name, route, siblings }| {
+            DatedOrder {
+                order: Order { pool, target, kind },
+                since,
+                is_discovered: discovered,
+                identity: SubjectIdentity { target_name, route, siblings },
+            }
         };
     let primary = |(pool, JsonPrimary { address, chosen_at, held_since })| {
         (pool, PrimaryChoice { address, chosen_at, held_since })
@@ -184,7 +197,7 @@ mod tests {
 
     const VERSION_1: &str = r#"{"version": 1, "listeners": ["0.0.0.0:80"], "orders": [
         {"pool": "db", "target": "10.0.0.1:5432", "kind": "disabled", "since": 5, "discovered": true,
-         "target_name": "old", "route": 18446744073709551615},
+         "target_name": "old", "route": 18446744073709551615, "siblings": [7]},
         {"pool": "app", "target": null, "kind": {"paused": 30}, "since": 6, "discovered": false}],
         "primaries": {"db": {"address": "10.0.0.2:5432", "chosen_at": 4, "held_since": null}},
         "primary_histories": {"db": {"last": "name new", "replaced": ["name old"], "rivals": ["a:1"]}},
