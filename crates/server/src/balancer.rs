@@ -30,10 +30,10 @@ use tracing::{debug, warn};
 use crate::config::file_state::FileState;
 use crate::config::file_watcher::run_in_background;
 use crate::config::loader::{LoadedFile, reload_file};
-use crate::config::mounts;
 use crate::config::reload_error::ReloadError;
 use crate::config::revisions::{Revisions, printed};
 use crate::config::served_files::hide_own_files;
+use crate::config::{mounts, stored_rollback};
 use crate::lifecycle::{Lifecycle, Tasks};
 use crate::upgrade::control::client::OldProcesses;
 use crate::upgrade::progress::UpgradeProgress;
@@ -64,6 +64,7 @@ pub(crate) struct Balancer {
     unbound: Mutex<Vec<Rejection>>,
     revisions: Mutex<Revisions>,
     file_state: Mutex<FileState>,
+    pub(crate) has_stored_rollback: AtomicBool,
     /// Shared, so that any worker can resume a client's TLS session.
     pub(crate) tickets: SessionTickets,
     /// The new process, once it has taken over.
@@ -135,6 +136,7 @@ impl Balancer {
             bound: Mutex::default(),
             unbound: Mutex::default(),
             revisions: Mutex::default(),
+            has_stored_rollback: AtomicBool::new(false),
             tickets,
             new_process: OnceLock::new(),
         }
@@ -325,7 +327,39 @@ impl Balancer {
         if is_recorded {
             self.print_revisions(before);
         }
+        self.store_rollback().await;
         Ok(changes)
+    }
+
+    /// Stores the configuration that a restart must use instead of the file's, or that there is none.
+    /// The caller must hold the change lock.
+    pub(crate) async fn store_rollback(&self) {
+        let (withdrawn, is_withdrawn) = {
+            let file = self.file_state();
+            (file.saved(), file.is_withdrawn)
+        };
+        let unconfirmed = self.revisions().unconfirmed.as_ref().map(|own| Arc::clone(&own.before));
+        let running = is_withdrawn.then(|| self.registry.snapshot().running_config());
+        let restored = unconfirmed.or(running);
+
+        let was_stored = self.has_stored_rollback.swap(restored.is_some(), Relaxed);
+        let Some(file) = self.file.clone() else { return };
+        if restored.is_none() && !was_stored {
+            return;
+        }
+
+        let store = move || {
+            let Some(path) = stored_rollback::location(&withdrawn, &file) else { return };
+            let result = match restored {
+                Some(restored) => stored_rollback::write(&path, &withdrawn, &restored),
+                None => stored_rollback::remove(&path),
+            };
+            if let Err(error) = result {
+                let path = path.display();
+                warn!("cannot change {path}, so a restart may use another configuration: {error}");
+            }
+        };
+        run_in_background(store).await;
     }
 
     /// With thousands of sites, this would delay probes and `/health`. Without a thread, the registry

@@ -44,7 +44,7 @@ pub trait ProcessControl: Send + Sync + 'static {
 
     /// Confirms the configuration of a [`ReloadMode::UntilConfirmed`]; `false` if none is pending.
     /// The caller must hold the change lock.
-    fn confirm(&self) -> bool;
+    fn confirm(&self) -> ControlFuture<'_, bool>;
 
     /// The earlier configurations, the newest first: when each was replaced, and what was changed
     /// then.

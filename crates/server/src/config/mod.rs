@@ -21,5 +21,6 @@ pub(crate) mod rollback;
 pub(crate) mod safe_path;
 pub(crate) mod save;
 pub(crate) mod served_files;
+pub(crate) mod stored_rollback;
 pub(crate) mod warnings;
 pub(crate) mod watch;

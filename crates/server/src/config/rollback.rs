@@ -73,11 +73,11 @@ pub(crate) async fn reload_until_confirmed(
     }
     let reloaded = balancer.reload_locked(&guard).await?;
     balancer.reloaded.notify_one();
-    let mut revisions = balancer.revisions();
-    let before = revisions.confirm().unwrap_or(before);
+    let before = balancer.revisions().confirm().unwrap_or(before);
     let deadline = Instant::now() + time;
     let timer = spawn(roll_back_at(Arc::clone(&balancer), deadline)).abort_handle();
-    revisions.unconfirmed = Some(UnconfirmedReload { before, deadline, timer });
+    balancer.revisions().unconfirmed = Some(UnconfirmedReload { before, deadline, timer });
+    balancer.store_rollback().await;
     Ok(reloaded)
 }
 
@@ -97,7 +97,7 @@ async fn roll_back_at(balancer: Arc<Balancer>, mut deadline: Instant) {
         let Err(rejected) = applied else {
             balancer.revisions().unconfirmed = None;
             return report(
-                "the previous one is in use again; correct the file before the next reload or restart".into(),
+                "the previous one is in use again; correct the file before the next reload".into(),
             );
         };
         report(format!("the previous one was rejected, and will be tried again: {rejected}"));

@@ -14,6 +14,7 @@ use tokio::sync::oneshot;
 use crate::config::contributions::ContributionSource;
 use crate::config::loader::{included_by, load_file, root_helper};
 use crate::config::reload_error::ReloadError;
+use crate::config::stored_rollback;
 use crate::process::shutdown::ShutdownOutcome;
 use crate::startup::error::StartError;
 use crate::startup::info::StartupInfo;
@@ -52,6 +53,7 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
             ReloadError::from(error)
         ));
     }
+    let withdrawn = continue_rollback(&mut config, &mut options);
     let release_memory = options.release_memory;
     let file = options.file.clone();
     let place = Config {
@@ -59,7 +61,7 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
         privileges: config.privileges.clone(),
         ..Config::default()
     };
-    let running = Server::start_with(config, options).inspect_err(report)?;
+    let running = Server::launch(config, options, withdrawn).inspect_err(report)?;
     if let Some(release) = release_memory {
         // This thread has read the configuration, and only waits from now on.
         release();
@@ -71,6 +73,29 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
     release_memory.iter().for_each(|release| release());
     reaper.exit_with_new_processes();
     Ok(outcome)
+}
+
+/// Replaces a configuration that an earlier process has rolled back, and returns it. This must follow the
+/// change of user, because that user can write the stored rollback.
+fn continue_rollback(config: &mut Config, options: &mut Options) -> Option<Arc<Config>> {
+    let file = options.file.as_deref()?;
+    let path = stored_rollback::location(config, file)?;
+    let is_handed_over = early::peek(|old| old.preserved.withdrawn.is_some()).unwrap_or(false);
+    if is_handed_over || !path.is_file() {
+        return None;
+    }
+
+    let loaded = Arc::new(config.clone());
+    match stored_rollback::restore(&path, &loaded, file) {
+        Ok(restored) => {
+            *config = restored?;
+            Some(loaded)
+        }
+        Err(error) => {
+            options.hints.push(format!("the rollback in {} is ignored: {error}", path.display()));
+            None
+        }
+    }
 }
 
 /// Starts balancers. Several in one process are independent of each other.
@@ -95,6 +120,15 @@ impl Server {
     /// # Errors
     /// Like [`Server::start`].
     pub fn start_with(config: Config, options: Options) -> Result<ServerHandle, StartError> {
+        Self::launch(config, options, None)
+    }
+
+    /// `withdrawn` is the configuration of the file, if a rollback has replaced it.
+    fn launch(
+        config: Config,
+        options: Options,
+        withdrawn: Option<Arc<Config>>,
+    ) -> Result<ServerHandle, StartError> {
         if config.privileges.is_some() && !privileges::are_dropped() {
             return Err(StartError::Privileges(
                 "[privileges] affects the whole process; a library cannot apply it".into(),
@@ -106,7 +140,7 @@ impl Server {
         let thread =
             std::thread::Builder::new().name("evenkeel".into()).spawn(inherit(move || {
                 let _alive = alive;
-                serve::run(config, options, &started)
+                serve::run(config, options, withdrawn, &started)
             }));
         let thread = thread.map_err(StartError::Control)?;
         // If nothing was sent, the thread panicked.

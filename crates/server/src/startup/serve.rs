@@ -45,6 +45,7 @@ const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(100);
 pub(crate) fn run(
     config: Config,
     options: Options,
+    withdrawn: Option<Arc<Config>>,
     started: &SyncSender<Result<StartupInfo, StartError>>,
 ) -> ShutdownOutcome {
     let _log =
@@ -70,7 +71,7 @@ pub(crate) fn run(
         }
     };
     let outcome = runtime.block_on(async {
-        match start(config, options).await {
+        match start(config, options, withdrawn).await {
             Ok(server) => {
                 report(Ok(server.started()));
                 server.until_stopped().await
@@ -95,7 +96,11 @@ struct RunningServer {
     lifecycle: Arc<Lifecycle>,
 }
 
-async fn start(config: Config, options: Options) -> Result<RunningServer, StartError> {
+async fn start(
+    config: Config,
+    options: Options,
+    withdrawn: Option<Arc<Config>>,
+) -> Result<RunningServer, StartError> {
     let (mut shutdown, signals) =
         if options.signals { signals::install_handlers() } else { Default::default() };
     let manager = ServiceManager::new(options.service_manager);
@@ -107,7 +112,8 @@ async fn start(config: Config, options: Options) -> Result<RunningServer, StartE
     let admin = admin_socket.as_ref().map(|socket| socket.address.clone());
     warn_of_unused(&inherited, &config);
     let pid_file = PidFile::create(options.pid_file, config.pid_file.as_deref())?;
-    let preserved = std::mem::take(&mut inherited.preserved);
+    let mut preserved = std::mem::take(&mut inherited.preserved);
+    preserved.withdrawn = withdrawn.or(preserved.withdrawn);
     let sync_socket = inherited.sync.take();
     let trimmer = Arc::new(MemoryTrimmer::new(options.release_memory));
     let lifecycle = Arc::new(Lifecycle::default());

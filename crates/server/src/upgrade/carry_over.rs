@@ -3,6 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 
 use evenkeel_config::{Config, diff, export_files, to_toml};
 use evenkeel_net::task::spawn_blocking;
@@ -48,9 +49,8 @@ pub(crate) async fn collect(balancer: &Balancer) -> io::Result<PreservedState> {
 pub(crate) async fn apply(balancer: &Balancer, preserved: PreservedState) -> Vec<PoolName> {
     balancer.revisions().earlier = preserved.revisions.into();
     if let Some(withdrawn) = preserved.withdrawn {
-        warn!(
-            "upgrade: the configuration in the file was rolled back, and stays withdrawn until a reload"
-        );
+        warn!("the configuration in the file was rolled back, and stays withdrawn until a reload");
+        balancer.has_stored_rollback.store(true, Relaxed);
         let mut file = balancer.file_state();
         file.set_saved(withdrawn);
         file.is_withdrawn = true;

@@ -7,13 +7,14 @@ use std::os::fd::AsFd;
 use std::path::Path;
 use std::sync::Arc;
 
-use evenkeel_config::{Config, Hints, diff};
+use evenkeel_config::{Config, Hints};
 use evenkeel_net::FdChannel;
 use parking_lot::Mutex;
 use tracing::warn;
 
-use crate::config::loader::{LoadError, load_file_inheriting, load_revision};
+use crate::config::loader::{LoadError, load_file_inheriting};
 use crate::config::reload_error::ReloadError;
+use crate::config::stored_rollback::replacement;
 use crate::upgrade::protocol::{FAILED, InheritedState, MAX_ERROR_BYTES, UPGRADE_ENV_VAR};
 
 /// Static, like the standard input that it was read from.
@@ -44,15 +45,7 @@ fn continue_rollback(loaded: (Config, Hints), path: &Path) -> Result<(Config, Hi
     let [withdrawn, running] = &rollback[..] else { return Ok(loaded) };
 
     let file = Arc::new(loaded.0.clone());
-    let is_file = |config: &Config| diff(config, &file).is_empty();
-    if !load_revision(withdrawn, path, &file).is_ok_and(|(config, _)| is_file(&config)) {
-        return Ok(loaded);
-    }
-
-    let running = load_revision(running, path, &file)?;
-    if is_file(&running.0) {
-        return Ok(loaded);
-    }
+    let Some(running) = replacement([withdrawn, running], &file, path)? else { return Ok(loaded) };
     peek(|state| state.preserved.withdrawn = Some(file));
     Ok(running)
 }

@@ -36,7 +36,7 @@ pub(crate) struct PreservedState {
     pub(crate) revisions: Vec<Revision>,
     /// After a rollback: the configuration of the file, and then the running one. Otherwise it is empty.
     pub(crate) rollback: Vec<Revision>,
-    /// Only in the new process: the configuration of the file, if that stays withdrawn.
+    /// Only in a process that starts: the configuration of the file, if that stays withdrawn.
     pub(crate) withdrawn: Option<Arc<Config>>,
     /// See [`evenkeel_state::Registry::export_lookups`].
     pub(crate) lookups: Vec<String>,

@@ -242,6 +242,110 @@ fn an_order_is_listed_with_its_age_and_ends_with_its_subject() {
 }
 
 #[test]
+fn the_order_of_a_removed_route_does_not_pass_to_the_next_one() {
+    let site = |methods: &[&str]| {
+        let mut text = "[site.'a.test']\nlistener = 'web'\nrespond.status = 404\n".to_owned();
+        for method in methods {
+            text += &format!(
+                "[[site.'a.test'.route]]\nwhen = {{ path = '/x', method = '{method}' }}\ntargets = {TARGETS:?}\n"
+            );
+        }
+        Config::http().target(TARGETS[0]).append(text)
+    };
+
+    for is_upgrade in [false, true] {
+        for (methods, stays) in [(&["PUT"][..], false), (&["POST", "PUT"], true)] {
+            let home = TempDir::new();
+            let mut service = Service::start(&site(&["GET", "PUT"]), home.path());
+            let order = r#"{"maintenance": true}"#;
+            let response = service.proxy.admin.request("PATCH", "/api/v1/pools/a.test_x", order);
+            assert_eq!(response.status, 200);
+
+            write_config(&service.dir, &site(methods));
+            if is_upgrade {
+                service.upgrade();
+            } else {
+                service.restart(signal::SIGKILL);
+            }
+            assert_eq!(service.proxy.admin.pool("a.test_x").maintenance, stays, "{is_upgrade}");
+        }
+    }
+}
+
+/// A configuration that responds with its number.
+fn numbered(number: u32) -> Config {
+    Config::http()
+        .target(TARGETS[0])
+        .route("path = '/'", format!("respond = {{ status = 200, body = '{number}' }}"))
+}
+
+impl Service {
+    fn number(&self) -> u32 {
+        Client::connect(self.proxy.web()).get("/").text().trim().parse().unwrap()
+    }
+
+    fn load(&self, number: u32, command: &[&str]) {
+        write_config(&self.dir, &numbered(number));
+        run_cli_on(&self.proxy, command).expect_success();
+    }
+}
+
+#[test]
+fn a_rollback_outlasts_restarts_until_the_file_is_reloaded_or_changed() {
+    let home = TempDir::new();
+    let mut service = Service::start(&numbered(0), home.path());
+    service.load(1, &["reload"]);
+    run_cli_on(&service.proxy, &["rollback"]).expect_success();
+    service.restart(signal::SIGKILL);
+    assert_eq!(service.number(), 0);
+    assert!(service.proxy.wait_stderr("stays withdrawn", WAIT_TIMEOUT).is_some());
+
+    service.upgrade();
+    service.restart(signal::SIGTERM);
+    assert_eq!(service.number(), 0);
+    service.load(1, &["reload"]);
+    service.restart(signal::SIGKILL);
+    assert_eq!(service.number(), 1);
+
+    service.load(2, &["reload"]);
+    run_cli_on(&service.proxy, &["rollback"]).expect_success();
+    for number in [3, 2] {
+        write_config(&service.dir, &numbered(number));
+        service.restart(signal::SIGKILL);
+        assert_eq!(service.number(), number);
+    }
+}
+
+#[test]
+fn a_restart_reverts_a_reload_unless_it_was_confirmed() {
+    let home = TempDir::new();
+    let mut service = Service::start(&numbered(0), home.path());
+    service.load(1, &["reload", "--confirm", "1h"]);
+    service.restart(signal::SIGKILL);
+    assert_eq!(service.number(), 0);
+
+    service.load(1, &["reload", "--confirm", "1h"]);
+    run_cli_on(&service.proxy, &["confirm"]).expect_success();
+    service.restart(signal::SIGKILL);
+    assert_eq!(service.number(), 1);
+}
+
+#[test]
+fn a_stored_rollback_of_another_user_is_ignored() {
+    let home = TempDir::new();
+    let mut service = Service::start(&numbered(0), home.path());
+    service.load(1, &["reload", "--confirm", "1h"]);
+
+    let files = fs::read_dir(home.path().join("evenkeel/deployments")).unwrap();
+    let mut paths = files.map(|entry| entry.unwrap().path());
+    let stored = paths.find(|path| path.extension().is_some_and(|end| end == "rollback")).unwrap();
+    let Ok(()) = std::os::unix::fs::chown(stored, Some(4711), None) else { skip!("needs root") };
+    service.restart(signal::SIGKILL);
+    assert_eq!(service.number(), 1);
+    assert!(service.proxy.wait_stderr("belongs to another user", WAIT_TIMEOUT).is_some());
+}
+
+#[test]
 fn after_a_restart_a_pause_ends_with_its_longest_wait() {
     let home = TempDir::new();
     let mut service = Service::start(&Config::http().targets(TARGETS), home.path());

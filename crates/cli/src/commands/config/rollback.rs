@@ -27,11 +27,7 @@ pub(crate) fn run(global: &GlobalArgs, args: &RollbackArgs) -> Result<Exit, CliE
     }
 
     let is_unsaved = client.outlasts() == Some(Outlasts::Nothing);
-    let lasts = if is_unsaved {
-        "until the next reload or restart; the file was not changed\n"
-    } else {
-        ""
-    };
+    let lasts = if is_unsaved { "until the next reload; the file was not changed\n" } else { "" };
     output::print(&(reload::render(&changes) + lasts))
 }
 

@@ -125,7 +125,7 @@ export function rollback(steps: number, status: Status): Action {
 export function replace(text: string, etag: string | null): Action {
   return {
     title: "Apply this configuration",
-    effect: ["It replaces the current one at once, until the next reload or restart. The file is not changed."],
+    effect: ["It replaces the current one at once, until the next reload. The file is not changed."],
     call: { method: "PUT", path: "config", body: text, etag },
     dryRun: { method: "PUT", path: "config?dry_run=1", body: text, etag },
     edits: "running",

@@ -114,6 +114,6 @@ pub(crate) async fn confirm(
 ) -> ApiResult<StatusCode> {
     let _alone = app.registry.lock_changes().await;
     let late = "no configuration is waiting for confirmation; if it was already rolled back, reload it again";
-    let confirmed = app.control.confirm().then_some(StatusCode::NO_CONTENT);
+    let confirmed = app.control.confirm().await?.then_some(StatusCode::NO_CONTENT);
     app.record(&peer, "confirm", "", confirmed.ok_or_else(|| ApiRejection::not_found(late)))
 }

@@ -129,8 +129,8 @@ impl ProcessControl for FakeProcess {
         })
     }
 
-    fn confirm(&self) -> bool {
-        true
+    fn confirm(&self) -> ControlFuture<'_, bool> {
+        Box::pin(async { Ok(true) })
     }
 
     fn revisions(&self) -> Vec<(SystemTime, Vec<String>)> {

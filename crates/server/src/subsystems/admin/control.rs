@@ -157,8 +157,12 @@ impl ProcessControl for BalancerControl {
         })
     }
 
-    fn confirm(&self) -> bool {
-        self.balancer.revisions().confirm().is_some()
+    fn confirm(&self) -> ControlFuture<'_, bool> {
+        Box::pin(async move {
+            let was_pending = self.balancer.revisions().confirm().is_some();
+            self.balancer.store_rollback().await;
+            Ok(was_pending)
+        })
     }
 
     fn revisions(&self) -> Vec<(SystemTime, Vec<String>)> {
@@ -309,6 +313,7 @@ impl ProcessControl for BalancerControl {
             if let Some(file) = saved.map_err(|error| save_failed(error.to_string()))? {
                 let saved = effective_config(&self.balancer.registry.snapshot().config, &file);
                 self.balancer.file_state().set_saved(Arc::new(saved));
+                self.balancer.store_rollback().await;
             }
             Ok(())
         })
