@@ -165,6 +165,22 @@ fn bursts_of_cancellations_and_priorities_spare_a_long_stream() {
 }
 
 #[test]
+fn a_connection_that_websockets_fill_is_replaced_and_keeps_them() {
+    let origin = Origin::start("a");
+    let proxy = start(Config::http().target(&origin).listener("http.h2c = true"));
+    let mut client = connect(&proxy);
+    for number in 0..74 {
+        client.send(websocket(2 * number + 1, "/"));
+        assert_eq!(expect(&mut client, HEADERS).payload[0], STATUS_200);
+    }
+
+    client.send(websocket(149, "/"));
+    assert_eq!(expect(&mut client, GOAWAY).payload[4..], [0; 4]);
+    client.send(frame(DATA, 0, 1, b"\x81\x81\0\0\0\0a"));
+    assert_eq!(expect_while_draining(&mut client, DATA).payload, b"\x81\x01a");
+}
+
+#[test]
 fn max_streams_sets_the_number_of_concurrent_requests() {
     const STREAMS: u32 = 200;
     let origin = Origin::start("b");

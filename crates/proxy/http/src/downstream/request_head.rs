@@ -8,12 +8,16 @@ use evenkeel_http2::Request;
 use evenkeel_net::{BufferPool, Pooled};
 use evenkeel_types::Reason;
 
+use crate::message::event_stream::is_stream_type;
+
 /// A request whose head has arrived. It starts once the frames that came with it have been handled,
 /// too.
 pub(super) struct IncomingRequest<H> {
     pub(super) handle: H,
     pub(super) method: Method,
     pub(super) wants_websocket: bool,
+    /// It asks for a WebSocket or an event stream.
+    pub(super) is_lasting: bool,
     pub(super) head: Pooled<Vec<u8>>,
     /// Data or trailers may follow the head.
     pub(super) has_body: bool,
@@ -55,7 +59,10 @@ impl<H> IncomingRequest<H> {
         }
         let has_body = rejection.is_none() && body_kind == BodyPresence::Streaming;
         let method = if key.is_some() { Method::Get } else { Method::from_bytes(method) };
-        Self { handle, method, wants_websocket: key.is_some(), head, has_body, rejection }
+        let wants_websocket = key.is_some();
+        let accept = request.fields.clone().find(|(name, _)| *name == b"accept");
+        let is_lasting = wants_websocket || accept.is_some_and(|(_, value)| is_stream_type(value));
+        Self { handle, method, wants_websocket, is_lasting, head, has_body, rejection }
     }
 
     /// A request that is rejected because its head is too large, perhaps even to be decoded.
@@ -68,7 +75,15 @@ impl<H> IncomingRequest<H> {
         let mut head = buffers.byte_vec();
         request.iter().for_each(|request| write_rejected_head(&mut head, request));
         let rejection = Some(Reason::HeadTooLarge);
-        Self { handle, method, wants_websocket: false, head, has_body: false, rejection }
+        Self {
+            handle,
+            method,
+            wants_websocket: false,
+            is_lasting: false,
+            head,
+            has_body: false,
+            rejection,
+        }
     }
 
     /// Declares the length of a body that has arrived completely, unless the client has.

@@ -49,6 +49,8 @@ fn new_waker(wakers: &Arc<StreamWakers>, handle: usize) -> Waker {
 struct StreamTask<F> {
     waker: Waker,
     future: Option<F>,
+    /// The request is a WebSocket or an event stream.
+    is_lasting: bool,
 }
 
 /// The requests in progress.
@@ -165,11 +167,21 @@ impl<F: Future<Output = ()> + Unpin> StreamTasks<F> {
             if let Some(list) = &mut self.list {
                 list.set_waker(new, &waker);
             }
-            self.handles.push(StreamTask { waker, future: None });
+            self.handles.push(StreamTask { waker, future: None, is_lasting: false });
         }
         self.handles[number].future = Some(future);
+        self.handles[number].is_lasting = false;
         self.occupied += 1;
         self.ready.insert(number);
+    }
+
+    /// Marks a request as a WebSocket or an event stream. Returns true if those take three quarters of
+    /// the streams. Browsers open no second connection, so their next requests might wait forever.
+    #[cold]
+    pub(super) fn mark_lasting(&mut self, number: usize, max_streams: u16) -> bool {
+        self.handles[number].is_lasting = true;
+        let lasting = self.handles.iter().filter(|task| task.is_lasting && task.future.is_some());
+        4 * lasting.count() >= 3 * usize::from(max_streams)
     }
 
     /// Marks the requests with these handles for polling.
@@ -221,7 +233,9 @@ impl<F: Future<Output = ()> + Unpin> StreamTasks<F> {
     pub(super) fn poll_one(&mut self, number: usize) {
         budget::spend(Work::Request);
         self.ready.remove(number);
-        let Some(StreamTask { waker, future: slot }) = self.handles.get_mut(number) else { return };
+        let Some(StreamTask { waker, future: slot, .. }) = self.handles.get_mut(number) else {
+            return;
+        };
         let Some(future) = slot else { return };
 
         let is_pending = Pin::new(future).poll(&mut Context::from_waker(waker)).is_pending();

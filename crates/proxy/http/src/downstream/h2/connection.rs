@@ -312,9 +312,10 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
             // The current configuration does not apply to this connection.
             self.go_away(Reason::Draining);
         }
+        let max_streams = self.admitted.view.http.settings.max_streams;
+        let mut is_filling_up = false;
         for new_request in self.new_requests.drain(..) {
-            let handle = new_request.handle;
-            let rejection = new_request.rejection;
+            let IncomingRequest { handle, rejection, is_lasting, .. } = new_request;
             if self.transport.codec().is_reset(handle) {
                 self.transport.release(handle, ErrorCode::Cancel);
                 continue;
@@ -336,6 +337,12 @@ impl<F: Future<Output = ()> + Unpin> ConnectionDriver<F> {
                 (self.make_future)(ClientConnection { connection, slots: self.slots.clone() }),
             );
             self.is_idle = false;
+            if is_lasting {
+                is_filling_up |= self.tasks.mark_lasting(handle.index(), max_streams);
+            }
+        }
+        if is_filling_up {
+            self.go_away(Reason::Finished);
         }
     }
 

@@ -315,8 +315,7 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
     }
 
     fn start(&mut self, id: u64, incoming: IncomingRequest<usize>, receiver: Receiver) {
-        let handle = incoming.handle;
-        let rejection = incoming.rejection;
+        let IncomingRequest { handle, rejection, is_lasting, .. } = incoming;
 
         let connection = Connection::for_stream(
             Rc::clone(&self.transport.shared),
@@ -331,6 +330,11 @@ impl<F: Future<Output = ()> + Unpin> H3Connection<F> {
             handle,
             (self.make_future)(ClientConnection { connection, slots: self.slots.clone() }),
         );
+
+        let max_streams = self.admitted.view.http.settings.max_streams;
+        if is_lasting && self.tasks.mark_lasting(handle, max_streams) {
+            self.lifetime.go_away(Reason::Finished);
+        }
     }
 
     fn reject(&self, id: u64, error: Error) {
