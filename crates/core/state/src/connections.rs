@@ -361,6 +361,10 @@ impl Connections {
         list
     }
 
+    pub(crate) fn of_worker(&self, worker: WorkerId) -> Vec<Arc<ConnectionState>> {
+        lock(&self.workers[usize::from(worker.0)]).values().cloned().collect()
+    }
+
     /// Closes one; `false` if it is not (or no longer) open.
     pub fn close(&self, id: ConnectionId) -> bool {
         let Some(table) = self.workers.get(usize::from(id.worker)) else { return false };

@@ -2,6 +2,7 @@
 //! numbers.
 
 pub(crate) mod outcomes;
+mod rule_changes;
 mod sampler;
 
 use std::cell::{Cell, RefCell};
@@ -14,13 +15,14 @@ use std::time::{Duration, Instant};
 use evenkeel_auth::challenge::PassKey;
 use evenkeel_bans::{Bans, Offender};
 use evenkeel_cache::{Purge, ResponseCache};
-use evenkeel_config::{Config, Country};
+use evenkeel_config::{AccessList, Config, Country, Protocol};
 use evenkeel_rate_limit::RateLimitKey;
 use evenkeel_types::{
     ClientAddr, IdMap, ListenerName, PoolName, Reason, SplitMix64, Subset, TargetId, WorkerId,
 };
 
 use self::outcomes::OutcomeRecorder;
+use self::rule_changes::RuleChanges;
 use crate::access::jwt::{TokenVerifier, VerifiedToken, WorkerTokenCache};
 use crate::access::limits::RateLimiter;
 use crate::access::renewals::SessionRenewals;
@@ -135,6 +137,7 @@ pub struct Worker {
     generation: Cell<u64>,
     /// The generation of the last [`Worker::tick`].
     swept: Cell<u64>,
+    rule_changes: RuleChanges,
     listeners: RefCell<HashMap<ListenerName, Rc<LocalListener>>>,
     token_cache: RefCell<WorkerTokenCache>,
     /// The result of [`Worker::pass_key`], with the generation that it is for.
@@ -198,6 +201,7 @@ impl Worker {
             random: RefCell::new(SplitMix64::new(seed ^ (u64::from(id.0) << 48))),
             generation: Cell::new(0),
             swept: Cell::new(0),
+            rule_changes: RuleChanges::default(),
             listeners: RefCell::default(),
             token_cache: RefCell::default(),
             pass_key: RefCell::default(),
@@ -423,6 +427,9 @@ impl Worker {
         }
 
         let snapshot = self.published.load();
+        if self.rule_changes.handle_tick(&snapshot.config, uptime()) {
+            self.close_denied(&snapshot.config);
+        }
         if self.swept.replace(snapshot.generation) == snapshot.generation {
             return;
         }
@@ -430,6 +437,30 @@ impl Worker {
             snapshot.pools.get(held.name()).is_some_and(|pool| Arc::ptr_eq(pool, &held.0.0))
         };
         self.pools.borrow_mut().retain(|_, held| is_current(held));
+    }
+
+    /// Waits until the rules of access may have changed.
+    pub async fn rules_changed(&self) {
+        self.rule_changes.wait().await;
+    }
+
+    /// Closes the TCP connections whose listener no longer admits their clients.
+    fn close_denied(&self, config: &Config) {
+        let restricted: HashMap<&ListenerName, &AccessList> = (config.listeners.iter())
+            .filter(|listener| listener.protocol() == Protocol::Tcp && !listener.access.is_empty())
+            .map(|listener| (&listener.name, &listener.access))
+            .collect();
+        if restricted.is_empty() {
+            return;
+        }
+
+        for connection in self.connections.of_worker(self.id) {
+            if let Some(access) = restricted.get(&connection.listener)
+                && !access.admits(connection.client.ip())
+            {
+                self.connections.close(connection.id());
+            }
+        }
     }
 
     /// Drops a removed listener, once its sockets on this worker are closed.

@@ -32,7 +32,7 @@ pub(crate) struct UpgradedRelay<'a> {
     /// It is one stream of an HTTP/2 connection.
     pub(crate) is_stream: bool,
     pub(crate) client_socket: Option<&'a Socket>,
-    /// The credentials with which a login or `basic_auth` has admitted it.
+    /// `None` if the process that it has moved from did not describe its route.
     pub(crate) session: Option<SessionWatch>,
 }
 
@@ -98,12 +98,12 @@ impl UpgradedRelay<'_> {
             target.is_gone_while(|| live.is_down(), timeout).await
         });
 
-        let logged_out = async {
+        let lost_access = async {
             let Some(session) = &self.session else { return pending().await };
             Box::pin(session.ended(self.admitted)).await
         };
 
-        match rt::either(rt::either(closed, logged_out), rt::either(went_down, vanished)).await {
+        match rt::either(rt::either(closed, lost_access), rt::either(went_down, vanished)).await {
             rt::Either::Left(rt::Either::Left(reason) | rt::Either::Right(reason))
             | rt::Either::Right(rt::Either::Left(reason)) => reason,
             rt::Either::Right(rt::Either::Right(())) => Reason::ClientVanished,

@@ -2,12 +2,26 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::time::Duration;
 
 use evenkeel_testkit::{ScriptedServer, TempDir, reserve_port};
 
 use super::passwords::{HASH, TEAM, Team, basic};
 use super::*;
 use crate::pair::helpers::upgrade;
+
+/// A target that sends one event in each response.
+fn endless_events() -> ScriptedServer {
+    ScriptedServer::start(|connection| {
+        let mut reader = connection.into_reader();
+        let Ok(_) = reader.head() else { return };
+        let response = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\
+                        transfer-encoding: chunked\r\n\r\n7\r\ndata: 1\r\n";
+        reader.stream().write_all(response.as_bytes()).unwrap();
+        // The stream stays open until the balancer closes it.
+        let _ = reader.bytes(1);
+    })
+}
 
 /// Reads a response until it has this text.
 #[track_caller]
@@ -112,15 +126,7 @@ fn a_removed_user_loses_a_websocket_that_upgrades_have_moved() {
 #[test]
 fn a_removed_user_of_basic_auth_loses_websockets_and_event_streams() {
     let origin = Origin::start("wiki");
-    let events = ScriptedServer::start(|connection| {
-        let mut reader = connection.into_reader();
-        let Ok(_) = reader.head() else { return };
-        let response = "HTTP/1.1 200 OK\r\ncontent-type: text/event-stream\r\n\
-                        transfer-encoding: chunked\r\n\r\n7\r\ndata: 1\r\n";
-        reader.stream().write_all(response.as_bytes()).unwrap();
-        // The stream stays open until the balancer closes it.
-        let _ = reader.bytes(1);
-    });
+    let events = endless_events();
     let config = |users: &[&str]| {
         let hashes = users.iter().map(|name| format!("basic_auth.hashes.{name} = '{HASH}'"));
         let guard = hashes.collect::<Vec<_>>().join("\n");
@@ -158,4 +164,54 @@ fn a_websocket_ends_when_a_login_replaces_basic_auth() {
 
     proxy.reload(config("login.hashes.anna"));
     ben.wait_for_close();
+}
+
+#[test]
+fn a_websocket_without_a_user_ends_only_when_a_new_rule_rejects_it() {
+    let origin = Origin::start("terminal");
+    let plain = || Config::http().target(&origin);
+    let password = format!("pool = 'app'\nbasic_auth.hashes.ben = '{HASH}'");
+    let stricter = [
+        plain().listener("deny = ['127.0.0.0/8']"),
+        plain().route("path = '/**'", "pool = 'app'\nallow = ['192.0.2.0/24']"),
+        plain().route("path = '/'", &password),
+        plain().route("path = '/'", "respond.status = 403"),
+    ];
+    let proxy = start_node(&plain());
+
+    for config in stricter {
+        proxy.reload(plain());
+        let mut socket = Browser::new(proxy.web()).open_websocket_with("");
+        proxy.reload(plain().listener("deny = ['192.0.2.0/24']").route("path = '/a'", &password));
+        std::thread::sleep(Duration::from_millis(500));
+        assert!(socket.echoes());
+
+        proxy.reload(config);
+        socket.wait_for_close();
+    }
+}
+
+#[test]
+fn a_new_deny_ends_an_event_stream_and_a_websocket_that_an_upgrade_has_moved() {
+    let origin = Origin::start("terminal");
+    let events = endless_events();
+    let config = |rule: &str| {
+        let config = Config::http().target(&origin).add_pool("events", [&events], "");
+        let config =
+            config.route("header.x-events = '1'", format!("pool = 'events'\norder = 1\n{rule}"));
+        config.route("path = '/**'", format!("pool = 'app'\n{rule}"))
+    };
+    let proxy = start_node(&config(""));
+    let browser = Browser::new(proxy.web());
+    let mut socket = browser.open_websocket_with("");
+    let mut stream = browser.begin_request("x-events: 1\r\naccept: text/event-stream\r\n");
+    read_until(&mut stream, "data: 1");
+
+    let _new_process = upgrade(&proxy);
+    assert!(socket.echoes());
+    proxy.reload(config("deny = ['127.0.0.0/8']"));
+    socket.wait_for_close();
+    let mut rest = String::new();
+    stream.read_to_string(&mut rest).unwrap();
+    assert_eq!(rest.trim(), "", "the stream must not look complete");
 }

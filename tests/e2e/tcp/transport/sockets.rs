@@ -181,6 +181,19 @@ fn clients_are_admitted_by_their_address() {
 }
 
 #[test]
+fn a_new_deny_closes_the_connections_of_only_its_clients() {
+    let server = ScriptedServer::echo("a");
+    let proxy = start(Config::tcp().target(&server));
+    let [mut denied, mut other] =
+        [66, 65].map(|last| connect_from(Ipv4Addr::new(127, 0, 0, last), proxy.web()).unwrap());
+    assert_eq!([line(&mut denied), line(&mut other)], ["a", "a"]);
+
+    proxy.reload(Config::tcp().target(&server).listener("deny = ['127.0.0.66']"));
+    wait_until("one connection", IO_TIMEOUT, || proxy.admin.connections().len() == 1);
+    assert_eq!(exchange_line(&mut other, "x"), "x");
+}
+
+#[test]
 fn the_api_names_the_client() {
     let server = ScriptedServer::echo("a");
     let proxy = start(Config::tcp().target(&server));

@@ -275,6 +275,11 @@ impl Config {
         self.listeners.iter().find(|l| l.name.as_str() == name)
     }
 
+    /// Whether it has lists or databases of addresses, whose content changes without a reload.
+    pub fn has_address_sources(&self) -> bool {
+        !self.lists.is_empty() || self.geo.is_some()
+    }
+
     /// Lets a load reuse the routes and pools of this configuration.
     fn offer_tables(&self, cx: &ReadContext<'_>) {
         cx.shared::<TableCache<Route>>().offer(&self.known_routes);

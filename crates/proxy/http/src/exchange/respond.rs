@@ -323,7 +323,7 @@ impl Exchange<'_> {
     }
 }
 
-/// Fails a waiting response of unknown length once its user has lost access.
+/// Fails a waiting response of unknown length once its client has lost access.
 #[inline]
 fn poll_access(
     cx: &mut Context<'_>,
@@ -332,11 +332,11 @@ fn poll_access(
     request: &Request,
     view: &ListenerView,
 ) -> Poll<Result<(), DeliveryError>> {
-    let state = &request.filter_state;
-    if delivery.has_length || !ResponseWatch::applies(state) {
+    let request = request.watched(view);
+    if delivery.has_length || !ResponseWatch::applies(request) {
         return Poll::Pending;
     }
 
-    let lost = watch.poll(cx, request.route_match.route(view), state, delivery.response.head);
+    let lost = watch.poll(cx, request, delivery.response.head);
     lost.map(|reason| Err(DeliveryError::Client(reason)))
 }

@@ -41,7 +41,6 @@ impl Exchange<'_> {
         if response.head.get_all("upgrade").any(|name| name.eq_ignore_ascii_case(b"websocket")) {
             relay.expect_websocket();
         }
-        let route = self.request.route_match.route(self.view);
         let upgraded = UpgradedRelay {
             shared: self.shared,
             admitted: self.admitted,
@@ -49,7 +48,7 @@ impl Exchange<'_> {
             drain: self.drain,
             is_stream: self.client.is_stream(),
             client_socket: self.client.socket(),
-            session: SessionWatch::of(route, &self.request.filter_state),
+            session: Some(SessionWatch::new(self.request.watched(self.view), self.admitted)),
         };
         let describe = || {
             let mut record = HandoverRecord::default();

@@ -21,15 +21,18 @@ use evenkeel_http1::{
     RequestHead, Version, parse_request,
 };
 use evenkeel_net::{Buffer, BufferPool, Pooled};
-use evenkeel_state::{AffinityKey, Pool, SplitDraw};
+use evenkeel_state::{AffinityKey, ListenerView, Pool, SplitDraw};
 use evenkeel_tunnel_transport::websocket::{self, AcceptKey};
 use evenkeel_types::Reason;
 
 use crate::body::endpoints::Message;
 use crate::body::filter_chain::BodyFilters;
 use crate::failpoint;
-use crate::filters::{FilterChain, FilterState, KeptRequest, Phase, RequestContext};
+use crate::filters::{
+    FilterChain, FilterState, KeptRequest, Phase, RequestContext, WatchedRequest,
+};
 use crate::message::grpc::GrpcCall;
+use crate::message::lasting_request::LastingRequest;
 use crate::message::request_context::{ParseContext, RequestClient, RouteMatch, prefers_html};
 use crate::message::route_input::ReceivedRequest;
 use crate::telemetry::trace::{self, Trace};
@@ -80,6 +83,8 @@ pub(crate) struct Request {
     pub(crate) trace: Option<Trace>,
     /// Set if the access log is on, the request is reported as a span, or a filter observes it.
     pub(crate) logged: Option<LoggedRequest>,
+    /// Set for a WebSocket or an event stream.
+    pub(crate) lasting: Option<LastingRequest>,
 }
 
 impl Request {
@@ -110,6 +115,7 @@ impl Request {
             is_replayable: true,
             trace: None,
             logged: None,
+            lasting: None,
         }
     }
 }
@@ -303,6 +309,7 @@ impl ParseContext<'_> {
             trace,
             logged: trace::fields_to_keep(self.log_fields, trace)
                 .map(|fields| logged_request(self.buffers.byte_vec(), &ctx, fields)),
+            lasting: LastingRequest::of(&request),
         });
         buffer.consume(taken);
         Ok(())
@@ -328,6 +335,13 @@ impl Request {
     #[inline]
     pub(crate) fn message(&self) -> Message<'_> {
         Message { head: &self.outgoing, body: self.body.as_deref().map_or(&[], Vec::as_slice) }
+    }
+
+    #[inline]
+    pub(crate) fn watched<'r>(&'r self, view: &'r ListenerView) -> WatchedRequest<'r> {
+        let Self { route_match, client, .. } = *self;
+        let lasting = self.lasting.as_ref();
+        WatchedRequest { view, route_match, client, state: &self.filter_state, lasting }
     }
 
     /// Credentials added by a header rule, a filter or an external service pin the upstream

@@ -1,8 +1,10 @@
-//! Notices that the user of a WebSocket or of a streamed response has lost access. Such a connection
+//! Notices that the client of a WebSocket or of a streamed response has lost access. Such a connection
 //! sends no further credentials, and may be a terminal.
 //!
-//! It ends once its route would reject the credentials that it began with. The end of the session's
-//! lifetime does not count, since it would interrupt a user who is welcome.
+//! It ends once its route would reject its address or the credentials that it began with. The end of the
+//! session's lifetime does not count, since it would interrupt a user who is welcome.
+
+mod route;
 
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -13,18 +15,20 @@ use evenkeel_auth::login::{Session, SessionRecord};
 use evenkeel_config::{Admission, Config, Route, RouteLogin};
 use evenkeel_http1::Head;
 use evenkeel_net::rt::{self, Instant};
-use evenkeel_state::{AdmittedConnection, Worker};
+use evenkeel_state::{AdmittedConnection, ListenerView, Worker};
 use evenkeel_types::{HandoverRecord, Reason};
 
+use self::route::AdmittedRoute;
 use super::basic_auth::verified_user;
 use super::login::admitted_proof;
 use super::login::proof::{Proof, Secret, SessionId};
 use crate::filters::FilterState;
 use crate::message::event_stream::is_stream_type;
+use crate::message::lasting_request::LastingRequest;
+use crate::message::request_context::{RequestClient, RouteMatch};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-const ROUTE: &str = "session.route";
 const LOGIN: &str = "session.login";
 const HOST: &str = "session.host";
 const COOKIE: &str = "session.cookie";
@@ -33,11 +37,20 @@ const ID: &str = "session.id";
 const USER: &str = "session.user";
 const HASH: &str = "session.hash";
 
-/// The credentials of a request, with the route that has admitted them.
+/// The credentials of a request, with the route that has admitted it.
 pub(crate) struct SessionWatch {
-    /// The label of the route.
-    route: String,
-    guard: Guard,
+    route: AdmittedRoute,
+    guard: Option<Guard>,
+}
+
+/// What a watch needs to know of a request.
+#[derive(Clone, Copy)]
+pub(crate) struct WatchedRequest<'r> {
+    pub(crate) view: &'r ListenerView,
+    pub(crate) route_match: RouteMatch,
+    pub(crate) client: RequestClient,
+    pub(crate) state: &'r FilterState,
+    pub(crate) lasting: Option<&'r LastingRequest>,
 }
 
 /// The watch of a response without a known length. Most such responses end at once, so only an event
@@ -63,47 +76,132 @@ struct RenewedSession {
 }
 
 impl SessionWatch {
-    /// `None` unless a login or `basic_auth` has admitted the request.
-    pub(crate) fn of(route: Option<&Route>, state: &FilterState) -> Option<Self> {
-        let route = route?;
-        let guard = if let Some(proof) = admitted_proof(state) {
-            Guard::Login(proof.clone())
-        } else {
-            let user = verified_user(state)?;
-            let users = &route.policies.access_control.basic_auth.as_ref()?.users;
-            Guard::BasicAuth { user: user.to_owned(), hash: users.hash_of(user)?.to_owned() }
-        };
-        Some(Self { route: route.label.to_string(), guard })
+    pub(crate) fn new(request: WatchedRequest<'_>, admitted: &AdmittedConnection) -> Self {
+        let WatchedRequest { view, route_match, client, state, lasting } = request;
+        let client = client.addr(admitted.live.client).ip();
+        Self {
+            route: AdmittedRoute::new(view, route_match, lasting.cloned(), client),
+            guard: route_match.route(view).and_then(|route| Guard::of(route, state)),
+        }
     }
 
     /// Adds the fields for the new process of an upgrade.
     pub(crate) fn describe(&self, record: &mut HandoverRecord) {
-        record.set(ROUTE, &self.route);
-        if let Guard::Login(proof) = &self.guard {
+        self.route.describe(record);
+        self.guard.iter().for_each(|guard| guard.describe(record));
+    }
+
+    /// The reverse of [`describe`](Self::describe).
+    pub(crate) fn resume(record: &HandoverRecord) -> Option<Self> {
+        Some(Self { route: AdmittedRoute::resume(record)?, guard: Guard::resume(record) })
+    }
+
+    /// Waits until the client has lost access.
+    pub(crate) async fn ended(&self, admitted: &AdmittedConnection) -> Reason {
+        let worker = &*admitted.worker;
+        let mut checked = Weak::new();
+        let mut renewed = RenewedSession::default();
+
+        loop {
+            if let Some(reason) = self.check_rules(admitted, &mut checked, &mut renewed) {
+                return reason;
+            }
+
+            // A logout and the expiry of a token are no changes of the rules.
+            let Some(Guard::Login(proof)) = &self.guard else {
+                worker.rules_changed().await;
+                continue;
+            };
+            if proof.is_logged_out(worker) || renewed.is_rejected(worker) {
+                return Reason::LoginRequired;
+            }
+            rt::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Why the current rules reject the request. `checked` is the configuration of the last call.
+    fn check_rules(
+        &self,
+        admitted: &AdmittedConnection,
+        checked: &mut Weak<Config>,
+        renewed: &mut RenewedSession,
+    ) -> Option<Reason> {
+        let worker = &*admitted.worker;
+        let config = worker.config();
+        let is_new = !std::mem::replace(checked, Arc::downgrade(&config)).ptr_eq(checked);
+        if !is_new && !config.has_address_sources() {
+            return None;
+        }
+
+        let mut view = admitted.view.clone();
+        worker.refresh(&mut view);
+        if !view.config.access.admits(admitted.live.client.ip()) {
+            return Some(Reason::AddressDenied);
+        }
+        let current = self.route.current(&view);
+        if let Some(reason) = current.and_then(|current| self.route.rejection(&view, current)) {
+            return Some(reason);
+        }
+        if !is_new {
+            return None;
+        }
+
+        // If the route is unknown, a change may have given it another label.
+        let routes: Vec<&Route> = match current {
+            Some(current) => current.route(&view).into_iter().collect(),
+            None => all_routes(&config).collect(),
+        };
+        match self.guard.as_ref()? {
+            Guard::BasicAuth { user, hash } => {
+                has_lost_password(&routes, user, hash).then_some(Reason::CredentialsRefused)
+            }
+            Guard::Login(proof) => {
+                let logins = routes.iter().filter_map(|route| match current {
+                    Some(_) => route.policies.access_control.login.as_ref(),
+                    None => route.login_at(&proof.login, &proof.host),
+                });
+                let is_admitted = renewed.reopen(proof, &logins.collect::<Vec<_>>(), worker);
+                (!is_admitted).then_some(Reason::LoginRequired)
+            }
+        }
+    }
+}
+
+impl Guard {
+    /// `None` unless a login or `basic_auth` has admitted the request.
+    fn of(route: &Route, state: &FilterState) -> Option<Self> {
+        if let Some(proof) = admitted_proof(state) {
+            return Some(Self::Login(proof.clone()));
+        }
+
+        let user = verified_user(state)?;
+        let users = &route.policies.access_control.basic_auth.as_ref()?.users;
+        Some(Self::BasicAuth { user: user.to_owned(), hash: users.hash_of(user)?.to_owned() })
+    }
+
+    fn describe(&self, record: &mut HandoverRecord) {
+        if let Self::Login(proof) = self {
             record.set(LOGIN, &proof.login);
             record.set(HOST, &proof.host);
         }
 
-        match &self.guard {
-            Guard::Login(Proof { secret: Secret::Cookie { cookie, is_secure, id }, .. }) => {
+        match self {
+            Self::Login(Proof { secret: Secret::Cookie { cookie, is_secure, id }, .. }) => {
                 record.set(COOKIE, cookie);
                 record.set(IS_SECURE, is_secure);
                 record.set(ID, &id.text);
             }
-            Guard::Login(Proof { secret: Secret::Password { user, hash }, .. })
-            | Guard::BasicAuth { user, hash } => {
+            Self::Login(Proof { secret: Secret::Password { user, hash }, .. })
+            | Self::BasicAuth { user, hash } => {
                 record.set(USER, user);
                 record.set(HASH, hash);
             }
         }
     }
 
-    /// The reverse of [`describe`](Self::describe).
-    pub(crate) fn resume(record: &HandoverRecord) -> Option<Self> {
-        let route = record.get(ROUTE)?;
+    fn resume(record: &HandoverRecord) -> Option<Self> {
         let Some(login) = record.get(LOGIN) else {
-            let guard = Guard::BasicAuth { user: record.get(USER)?, hash: record.get(HASH)? };
-            return Some(Self { route, guard });
+            return Some(Self::BasicAuth { user: record.get(USER)?, hash: record.get(HASH)? });
         };
 
         let secret = match record.get(COOKIE) {
@@ -113,96 +211,7 @@ impl SessionWatch {
             }
             None => Secret::Password { user: record.get(USER)?, hash: record.get(HASH)? },
         };
-        Some(Self { route, guard: Guard::Login(Proof { login, host: record.get(HOST)?, secret }) })
-    }
-
-    /// Waits until the user has lost access.
-    pub(crate) async fn ended(&self, admitted: &AdmittedConnection) -> Reason {
-        let worker = &*admitted.worker;
-        let mut checked = Weak::new();
-        let mut renewed = RenewedSession::default();
-
-        loop {
-            rt::sleep(POLL_INTERVAL).await;
-            let config = worker.config();
-            let is_new = !std::mem::replace(&mut checked, Arc::downgrade(&config)).ptr_eq(&checked);
-            if is_new && self.needs_other_guard(&config, admitted) {
-                return Reason::LoginRequired;
-            }
-
-            match &self.guard {
-                Guard::BasicAuth { user, hash } => {
-                    if is_new && self.has_lost_password(&config, admitted, (user, hash)) {
-                        return Reason::CredentialsRefused;
-                    }
-                }
-                Guard::Login(proof) => {
-                    if proof.is_logged_out(worker)
-                        || is_new
-                            && !renewed.reopen(
-                                proof,
-                                &self.logins(&config, admitted, proof),
-                                worker,
-                            )
-                        || renewed.is_rejected(worker)
-                    {
-                        return Reason::LoginRequired;
-                    }
-                }
-            }
-        }
-    }
-
-    fn own_route<'c>(
-        &self,
-        config: &'c Config,
-        admitted: &AdmittedConnection,
-    ) -> Option<&'c Route> {
-        let name = &admitted.view.config.name;
-        let listener = config.listeners.iter().find(|listener| listener.name == *name)?;
-        listener.routes().iter().find(|route| *route.label == *self.route).map(Arc::as_ref)
-    }
-
-    /// Whether the route has replaced `basic_auth` by a login, or the reverse.
-    fn needs_other_guard(&self, config: &Config, admitted: &AdmittedConnection) -> bool {
-        let Some(route) = self.own_route(config, admitted) else { return false };
-        let guards = &route.policies.access_control;
-        match self.guard {
-            Guard::BasicAuth { .. } => guards.basic_auth.is_none() && guards.login.is_some(),
-            Guard::Login(_) => guards.login.is_none() && guards.basic_auth.is_some(),
-        }
-    }
-
-    /// The login of the route. If a change has given the route another label, any login of the host.
-    fn logins<'c>(
-        &self,
-        config: &'c Config,
-        admitted: &AdmittedConnection,
-        proof: &Proof,
-    ) -> Vec<&'c Arc<RouteLogin>> {
-        match self.own_route(config, admitted) {
-            Some(route) => route.policies.access_control.login.iter().collect(),
-            None => all_routes(config)
-                .filter_map(|route| route.login_at(&proof.login, &proof.host))
-                .collect(),
-        }
-    }
-
-    /// If a change has given the route another label, any route with `basic_auth` may have the user.
-    fn has_lost_password(
-        &self,
-        config: &Config,
-        admitted: &AdmittedConnection,
-        (user, hash): (&str, &str),
-    ) -> bool {
-        let routes = match self.own_route(config, admitted) {
-            Some(route) => vec![route],
-            None => all_routes(config).collect(),
-        };
-        let guards =
-            routes.iter().filter_map(|route| route.policies.access_control.basic_auth.as_ref());
-        let mut guards = guards.peekable();
-        guards.peek().is_some() && guards.all(|guard| guard.users.hash_of(user) != Some(hash))
+        Some(Self::Login(Proof { login, host: record.get(HOST)?, secret }))
     }
 }
 
@@ -213,25 +222,22 @@ impl<'a> ResponseWatch<'a> {
         Self { admitted, begun, ended: None }
     }
 
-    /// Whether a login or `basic_auth` has admitted the request.
+    /// Whether the request asks for an event stream, or a login or `basic_auth` has admitted it.
     #[inline]
-    pub(crate) fn applies(state: &FilterState) -> bool {
-        admitted_proof(state).is_some() || verified_user(state).is_some()
+    pub(crate) fn applies(WatchedRequest { state, lasting, .. }: WatchedRequest<'_>) -> bool {
+        lasting.is_some() || admitted_proof(state).is_some() || verified_user(state).is_some()
     }
 
-    /// Ready once the user has lost access. Call it whenever the response waits.
+    /// Ready once the client has lost access. Call it whenever the response waits.
     pub(crate) fn poll(
         &mut self,
         cx: &mut Context<'_>,
-        route: Option<&Route>,
-        state: &FilterState,
+        request: WatchedRequest<'_>,
         head: &Head,
     ) -> Poll<Reason> {
-        if self.ended.is_none()
-            && self.is_lasting(head)
-            && let Some(watch) = SessionWatch::of(route, state)
-        {
+        if self.ended.is_none() && self.is_lasting(head) {
             let admitted = self.admitted;
+            let watch = SessionWatch::new(request, admitted);
             self.ended = Some(Box::pin(async move { watch.ended(admitted).await }));
         }
         self.ended.as_mut().map_or(Poll::Pending, |ended| ended.as_mut().poll(cx))
@@ -291,6 +297,14 @@ impl RenewedSession {
 
 fn admits(rules: &RouteLogin, session: &Session) -> bool {
     matches!(rules.admit(session), Admission::Admitted(_))
+}
+
+/// Whether some of the routes have `basic_auth`, and none of those has this password for the user.
+fn has_lost_password(routes: &[&Route], user: &str, hash: &str) -> bool {
+    let guards =
+        routes.iter().filter_map(|route| route.policies.access_control.basic_auth.as_ref());
+    let mut guards = guards.peekable();
+    guards.peek().is_some() && guards.all(|guard| guard.users.hash_of(user) != Some(hash))
 }
 
 fn all_routes(config: &Config) -> impl Iterator<Item = &Route> {

@@ -6,7 +6,7 @@ use evenkeel_config::{ClientKey, HashInput, PathForm};
 use evenkeel_http_filters::{TemplateValues as _, Variable};
 use evenkeel_http1::{FieldKind, Head, Method, RequestHead, cookie, is_loop};
 use evenkeel_route::random_number;
-use evenkeel_state::{AffinityKey, ListenerView, Pool, RouteAction, SplitDraw, TlsInfo, Worker};
+use evenkeel_state::{AffinityKey, ListenerView, RouteAction, SplitDraw, TlsInfo, Worker};
 use evenkeel_types::Reason;
 
 use crate::filters::{self, RequestContext};
@@ -14,6 +14,7 @@ use crate::message::hand_over::HandOver;
 use crate::message::hashed_request::HashedRequest;
 use crate::message::request_context::{ParseContext, RequestTarget, RouteMatch};
 use crate::message::route_input::RouteInput;
+use crate::message::route_lookup::find_route;
 use crate::piko;
 
 /// The target of a request, in the form that is forwarded, and its route.
@@ -113,11 +114,7 @@ fn match_route(
         return RouteMatch::of(None, view);
     }
     let input = RouteInput { view, request, target, client, random };
-    let own = match view.config.route_set().find_route(&view.table, &input, &target.path) {
-        Ok(Some(found)) if !view.guards.outranked.is_empty() => route_with_guards(&input, found),
-        Ok(found) => RouteMatch::of(found, view),
-        Err(reason) => RouteMatch::Reject(reason),
-    };
+    let own = find_route(&input);
     if !view.identity_headers.login_routes.is_empty()
         && let Some(index) = filters::route_of_login_endpoint(
             view,
@@ -142,30 +139,6 @@ fn match_route(
         return RouteMatch::Reject(Reason::EndpointGuarded);
     }
     found
-}
-
-/// The route of a request whose own route may outrank a guarded one.
-#[inline(never)]
-fn route_with_guards(input: &RouteInput<'_>, found: usize) -> RouteMatch {
-    let view = input.view;
-    let pools = |route: Option<usize>| {
-        let plan = route.map_or(view.default.as_ref(), |index| view.routes.get(index));
-        plan.into_iter().flat_map(|plan| plan.action.pools())
-    };
-    let shares_target = |one, other| {
-        pools(Some(one)).any(|one| pools(other).any(|other| have_common_target(one, other)))
-    };
-
-    let routes = view.config.route_set();
-    let taken =
-        view.guards.outranked.route(routes, input, &input.target.path, found, &shares_target);
-    taken.map_or_else(RouteMatch::Reject, RouteMatch::Route)
-}
-
-fn have_common_target(one: &Pool, other: &Pool) -> bool {
-    let mut regular = one.targets.iter().filter(|target| !target.emergency);
-    one.name() == other.name()
-        || regular.any(|target| other.targets.iter().any(|own| own.address == target.address))
 }
 
 /// The index of the pool for a request, if its route has several. `draw` is set to its place in a

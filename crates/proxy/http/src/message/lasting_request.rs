@@ -1,0 +1,52 @@
+//! Keeps the URL of a WebSocket or an event stream, so that its route can be found again after a change.
+
+use std::net::IpAddr;
+
+use evenkeel_http1::{
+    FieldKind, HeadLimits, HeaderScratch, ParseProgress, ParseStatus, RequestHead, parse_request,
+};
+use evenkeel_state::ListenerView;
+
+use super::event_stream::is_stream_type;
+use super::request_context::RouteMatch;
+use super::route_input::RouteInput;
+use super::route_lookup::find_route;
+use super::target::RequestTarget;
+
+/// The head of such a request, without the headers that differ between clients.
+#[derive(Debug, Clone)]
+pub(crate) struct LastingRequest(pub(crate) Box<[u8]>);
+
+impl LastingRequest {
+    /// `None` unless the request asks for an upgrade or an event stream.
+    #[inline]
+    pub(crate) fn of(request: &RequestHead<'_>) -> Option<Self> {
+        let wants_stream = request.fields.get(FieldKind::Accept).is_some_and(is_stream_type);
+        (wants_stream || request.upgrade.is_some()).then(|| Self::copy(request))
+    }
+
+    #[cold]
+    fn copy(request: &RequestHead<'_>) -> Self {
+        let RequestHead { method_text, target, host, .. } = request;
+        let mut head = format!("{method_text} {target} HTTP/1.1\r\nhost: {host}\r\n").into_bytes();
+        if let Some(protocol) = request.upgrade {
+            head.extend_from_slice(b"connection: upgrade\r\nupgrade: ");
+            head.extend_from_slice(protocol);
+            head.extend_from_slice(b"\r\n");
+        }
+        head.extend_from_slice(b"\r\n");
+        Self(head.into())
+    }
+
+    /// The route that `view` has for it. `None` if the listener cannot read its URL.
+    pub(crate) fn route(&self, view: &ListenerView, client: Option<IpAddr>) -> Option<RouteMatch> {
+        let length = self.0.len();
+        let limits = HeadLimits { head_bytes: length, headers: 3, target_bytes: length };
+        let (mut progress, mut scratch) = (ParseProgress::default(), HeaderScratch::new());
+        let parsed = parse_request(&self.0, &limits, &mut progress, &mut scratch).ok()?;
+        let ParseStatus::Complete(request) = &parsed else { return None };
+
+        let target = &RequestTarget::of(request, view.http.settings.path).ok()?;
+        Some(find_route(&RouteInput { view, request, target, client, random: 0 }))
+    }
+}
