@@ -12,13 +12,13 @@ use std::io::Write;
 use std::sync::{Arc, Mutex};
 
 use evenkeel_testkit::{
-    Addr, Config, Evenkeel, Origin, ScriptedServer, ServerConnection, TempDir, WAIT_TIMEOUT,
-    wait_until,
+    Addr, Config, Evenkeel, Netns, Origin, ScriptedServer, ServerConnection, TempDir, WAIT_TIMEOUT,
+    need, skip, wait_until,
 };
 use serde_json::{Value as Json, json};
 
 use super::wait_addresses;
-use crate::support::start;
+use crate::support::{launch, start};
 use crate::targets::helpers::get;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -279,6 +279,36 @@ fn while_the_daemon_is_away_a_container_is_used_until_it_fails() {
 
     daemon.state.lock().unwrap().is_list_failing = false;
     wait_until("the next listing", WAIT_TIMEOUT, || proxy.admin.targets("app").len() == 2);
+}
+
+#[test]
+fn while_the_daemon_is_away_an_idle_container_is_removed_once_its_address_vanishes() {
+    need!("ip");
+    let Ok(host) = Netns::new() else { skip!("no network namespaces") };
+    let change = |action, ip| host.ip(&["address", action, ip, "dev", "lo"]).unwrap();
+    change("add", "10.79.3.1/32");
+    change("add", "10.79.3.2/32");
+    let containers = [container("web", "10.79.3.1:80"), container("other", "10.79.3.2:80")];
+    let daemon = Daemon::start(Engine::Docker, &containers);
+    let config =
+        Config::http().pool(daemon.dir.expand("discover.docker = 'unix:{dir}/docker.sock'"));
+    let proxy = launch(config).wrap(&host.wrap()).start();
+    wait_addresses(&proxy, "app", &["10.79.3.1:80", "10.79.3.2:80"]);
+
+    daemon.state.lock().unwrap().is_list_failing = true;
+    daemon.change(&containers, "container start");
+    wait_until("tests of both addresses", WAIT_TIMEOUT, || failed_connects(&host) >= 6);
+    change("delete", "10.79.3.1/32");
+    wait_addresses(&proxy, "app", &["10.79.3.2:80"]);
+}
+
+fn failed_connects(host: &Netns) -> u64 {
+    let output = host.command("cat").arg("/proc/net/snmp").output().unwrap();
+    let text = String::from_utf8(output.stdout).unwrap();
+    let mut lines = text.lines().filter(|line| line.starts_with("Tcp:"));
+    let (names, values) = (lines.next().unwrap(), lines.next().unwrap());
+    let mut fields = names.split(' ').zip(values.split(' '));
+    fields.find(|(name, _)| *name == "AttemptFails").unwrap().1.parse().unwrap()
 }
 
 #[test]

@@ -16,7 +16,7 @@ use serde_json::{Value as Json, json};
 use tokio::time::{Instant, timeout_at};
 
 use super::networks;
-use super::unconfirmed::remove_unreachable;
+use super::unconfirmed::UnconfirmedContainers;
 use crate::sources::listing::json_list;
 use crate::sources::remote_service::{FetchError, RemoteService};
 
@@ -56,6 +56,8 @@ pub(super) struct Daemon {
     has_event: bool,
     /// The ID of each container of the last listing, by its name.
     ids: HashMap<String, String>,
+    /// Set from the end of the events to the next listing.
+    unconfirmed: Option<UnconfirmedContainers>,
     has_failed: bool,
 }
 
@@ -91,6 +93,7 @@ impl Daemon {
             due: Instant::now(),
             has_event: false,
             ids: HashMap::new(),
+            unconfirmed: None,
             has_failed: false,
         }
     }
@@ -129,8 +132,16 @@ impl Daemon {
         registry: &Registry,
         remove: impl FnMut(&[String]) -> bool,
     ) -> Option<Result<Listing, FetchError>> {
-        let is_unconfirmed = self.events.is_none();
-        let ids = if is_unconfirmed { self.ids.clone() } else { HashMap::new() };
+        let mut unconfirmed = self.unconfirmed.take();
+        if self.events.is_none() && unconfirmed.is_none() {
+            unconfirmed = Some(UnconfirmedContainers::new(self.ids.clone(), registry));
+        }
+        let removal = async {
+            match &mut unconfirmed {
+                Some(containers) => containers.remove_unreachable(registry, remove).await,
+                None => std::future::pending().await,
+            }
+        };
         let fetch = async {
             if self.has_failed {
                 tokio::time::sleep(RETRY_DELAY).await;
@@ -139,7 +150,7 @@ impl Daemon {
         };
         let listing = tokio::select! {
             listing = fetch => Some(listing),
-            () = remove_unreachable(registry, &ids, remove), if is_unconfirmed => None,
+            () = removal => None,
         };
 
         self.has_failed = matches!(listing, Some(Err(_)));
@@ -150,6 +161,7 @@ impl Daemon {
             self.ids = members.iter().filter_map(entry).collect();
         } else {
             self.events = None;
+            self.unconfirmed = unconfirmed;
         }
         listing
     }
