@@ -1,7 +1,8 @@
 //! Relays the datagrams in the balancer's streams to a UDP server.
 //!
 //! Each client has a socket of its own until it is idle. The socket belongs to a session and not to a
-//! stream, so the client keeps its source port when a tunnel is replaced.
+//! stream, so the client keeps its source port when a tunnel is replaced. Each TFTP request gets a new
+//! socket, which is connected to the port that replies first.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -13,7 +14,7 @@ use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use evenkeel_net::datagram::{Batch, DatagramStream};
+use evenkeel_net::datagram::{Batch, DatagramStream, is_tftp_request};
 use evenkeel_net::rt::{self, AbortHandle, Instant};
 use evenkeel_net::{BufferPool, Stream};
 use evenkeel_tunnel_transport::{DatagramControl, FlowAddrs, SessionOffer};
@@ -65,6 +66,9 @@ struct Link {
 
 struct Flow {
     socket: UdpSocket,
+    server: SocketAddr,
+    /// False until the server has replied to a TFTP request.
+    is_connected: Cell<bool>,
     session: Rc<Session>,
     used_at: Cell<Instant>,
 }
@@ -113,8 +117,7 @@ impl UdpServer {
             }
 
             let mut flows = self.flows.borrow_mut();
-            let outdated =
-                flows.extract_if(|_, (flow, _)| flow.socket.peer_addr().ok() == Some(old));
+            let outdated = flows.extract_if(|_, (flow, _)| flow.server == old);
             outdated.for_each(|(_, (_, task))| task.abort());
         }
     }
@@ -164,8 +167,9 @@ impl UdpServer {
 
         for slot in 0..count {
             let addrs = FlowAddrs { client: batch.meta(slot).from, local: batch.meta(slot).to };
-            let sent =
-                self.flow(session, addrs, server).and_then(|flow| flow.send(batch.bytes(slot)));
+            let payload = batch.bytes(slot);
+            let flow = self.flow(session, addrs, server, is_tftp_request(payload));
+            let sent = flow.and_then(|flow| flow.send(payload));
             if let Err(error) = sent {
                 if error.kind() == ErrorKind::ConnectionRefused {
                     stream.send_control(DatagramControl::Refused(addrs));
@@ -193,8 +197,12 @@ impl UdpServer {
         session: &Rc<Session>,
         addrs: FlowAddrs,
         server: SocketAddr,
+        begins_transfer: bool,
     ) -> io::Result<Rc<Flow>> {
         let key = (session.id, addrs);
+        if begins_transfer && let Some((_, task)) = self.flows.borrow_mut().remove(&key) {
+            task.abort();
+        }
         if let Some((flow, _)) = self.flows.borrow().get(&key) {
             return Ok(Rc::clone(flow));
         }
@@ -203,9 +211,14 @@ impl UdpServer {
         }
 
         // If the process is out of descriptors, that makes room for the client's next datagram.
-        let socket = connect(server).inspect_err(|_| self.end_longest_idle())?;
-        let used_at = Cell::new(Instant::now());
-        let flow = Rc::new(Flow { socket, session: Rc::clone(session), used_at });
+        let socket = open(server, !begins_transfer).inspect_err(|_| self.end_longest_idle())?;
+        let flow = Rc::new(Flow {
+            socket,
+            server,
+            is_connected: Cell::new(!begins_transfer),
+            session: Rc::clone(session),
+            used_at: Cell::new(Instant::now()),
+        });
         let task = rt::spawn_local(Rc::clone(self).run_flow(key, Rc::clone(&flow)));
         self.flows.borrow_mut().insert(key, (Rc::clone(&flow), task.abort_handle()));
         Ok(flow)
@@ -253,8 +266,9 @@ impl UdpServer {
     /// A reply is dropped if its session has no stream, or that has no room.
     fn pass_reply(&self, flow: &Flow, addrs: FlowAddrs) {
         let mut reply = self.reply.borrow_mut();
-        let length = match flow.socket.try_recv(&mut reply) {
-            Ok(length) => length,
+        let length = match flow.receive(&mut reply) {
+            Ok(Some(length)) => length,
+            Ok(None) => return,
             Err(error) if error.kind() == ErrorKind::WouldBlock => return,
             Err(error) => return self.report(flow, addrs, error),
         };
@@ -273,10 +287,34 @@ impl Flow {
     fn send(&self, payload: &[u8]) -> io::Result<()> {
         self.used_at.set(Instant::now());
         // tokio's `try_send` would fail until the runtime has polled a new socket.
-        match SockRef::from(&self.socket).send(payload) {
+        let socket = SockRef::from(&self.socket);
+        let sent = if self.is_connected.get() {
+            socket.send(payload)
+        } else {
+            socket.send_to(payload, &self.server.into())
+        };
+        match sent {
             Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
             _ => Ok(()),
         }
+    }
+
+    /// The length of the next datagram, or `None` if that is from another machine than the server's.
+    fn receive(&self, into: &mut [u8]) -> io::Result<Option<usize>> {
+        let (length, from) = self.socket.try_recv_from(into)?;
+        if !self.is_connected.get() {
+            if !self.is_at_server(from.ip()) {
+                return Ok(None);
+            }
+            SockRef::from(&self.socket).connect(&from.into())?;
+            self.is_connected.set(true);
+        }
+        Ok(Some(length))
+    }
+
+    /// A server on loopback may reply from another address of that network.
+    fn is_at_server(&self, ip: IpAddr) -> bool {
+        ip == self.server.ip() || ip.is_loopback() && self.server.ip().is_loopback()
     }
 
     /// Waits until the flow has been unused for its timeout.
@@ -289,12 +327,14 @@ impl Flow {
     }
 }
 
-/// A socket that exchanges datagrams only with the server.
-fn connect(server: SocketAddr) -> io::Result<UdpSocket> {
+/// A socket towards the server. If it is connected, it exchanges datagrams only with that port.
+fn open(server: SocketAddr, is_connected: bool) -> io::Result<UdpSocket> {
     let any: IpAddr =
         if server.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
     let socket = std::net::UdpSocket::bind((any, 0))?;
-    socket.connect(server)?;
+    if is_connected {
+        socket.connect(server)?;
+    }
     socket.set_nonblocking(true)?;
     UdpSocket::from_std(socket)
 }

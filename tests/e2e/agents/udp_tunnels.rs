@@ -1,7 +1,7 @@
 //! UDP through tunnels.
 
 use std::collections::HashSet;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use evenkeel_testkit::{Config, Evenkeel, Origin, WAIT_TIMEOUT, signal, wait_until};
@@ -45,6 +45,41 @@ fn datagrams_of_every_size_are_echoed_through_an_agent() {
         spawn(&format!("agent udp shop {server} --connect http://127.0.0.1:{}", port(&balancer)));
     wait_until("the agent", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 1);
     assert_echoes_every_size(balancer.web());
+}
+
+#[test]
+fn a_tftp_transfer_continues_at_the_port_that_replies() {
+    const READ_REQUEST: &[u8] = b"\0\x01file\0octet\0";
+    let bind = || {
+        let socket = UdpSocket::bind("127.0.0.1:0").unwrap();
+        socket.set_read_timeout(Some(WAIT_TIMEOUT)).unwrap();
+        socket
+    };
+    let receive = |socket: &UdpSocket| {
+        let mut bytes = [0; 64];
+        let (length, from) = socket.recv_from(&mut bytes).unwrap();
+        (bytes[..length].to_vec(), from)
+    };
+
+    for program in AgentProgram::ALL {
+        let server = bind();
+        let balancer = balancer("");
+        let address = server.local_addr().unwrap();
+        let _agent = program.spawn(&format!("udp shop {address} --connect {}", port(&balancer)));
+        wait_until("the agent", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 1);
+
+        let client = UdpClient::new(balancer.web());
+        for transfer in [bind(), bind()] {
+            client.send(READ_REQUEST);
+            let (request, agent) = receive(&server);
+            assert_eq!(request, READ_REQUEST);
+
+            transfer.send_to(b"\0\x03\0\x01data", agent).unwrap();
+            assert_eq!(client.receive(), b"\0\x03\0\x01data");
+            client.send(b"\0\x04\0\x01");
+            assert_eq!(receive(&transfer), (b"\0\x04\0\x01".to_vec(), agent));
+        }
+    }
 }
 
 #[test]

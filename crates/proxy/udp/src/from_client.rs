@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use evenkeel_config::{FlowKeyMode, OnDown, ReplyPort};
 use evenkeel_flow::{FlowConfig, FlowId, FlowKey, TargetPeer};
 use evenkeel_net::budget::{self, Work};
+use evenkeel_net::datagram::is_tftp_request;
 use evenkeel_net::datagram::{Batch, RecvMeta, Transmit, is_own_socket};
 use evenkeel_net::socket::failed_addrs;
 use evenkeel_state::{CachedView, Lease, ListenerPermit, TargetSelector, flow_affinity_key};
@@ -22,7 +23,7 @@ use crate::flow::{FlowAffinity, FlowState};
 use crate::handler::{AFFINITY_REFRESH_INTERVAL, REPLY_TIMEOUT, SocketHandler};
 use crate::handover::HeldDatagram;
 use crate::listener::CloseMode;
-use crate::reply_port::{TargetPorts, is_tftp_request};
+use crate::reply_port::TargetPorts;
 use crate::upstream::SocketId;
 
 /// How many targets with one IP address can reply from other ports.

@@ -8,6 +8,7 @@ mod sockets;
 mod stream;
 #[cfg(test)]
 mod tests;
+mod tftp;
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -27,6 +28,7 @@ pub use batch::{BATCH_SLOTS, Batch, IcmpError, RecvMeta, Transmit};
 pub use ports::is_own_socket;
 pub use sockets::{Readiness, TargetSocket, TargetSockets};
 pub use stream::{DatagramStream, PeerState};
+pub use tftp::is_tftp_request;
 
 /// Receive buffer size of a listener. The usual 208 KiB hold 250 small datagrams, which is one
 /// millisecond on a busy server. Without privileges, the kernel caps it at `net.core.rmem_max`.
