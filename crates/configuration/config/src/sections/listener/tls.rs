@@ -290,8 +290,10 @@ pub(crate) fn hint_uncovered(reader: &Reader<'_, ListenerKeys>, listener: &Liste
         0 => format!("there is a route for {first}, but no certificate"),
         more => format!("there are routes for {first} and {more} more, but no certificates"),
     };
-    let advice =
-        "add what is missing to `certificates`; clients reject a certificate for another host";
+    let advice = format!(
+        "add what is missing to `certificates`, or to `tls.automatic.names`, as in \
+         tls.automatic.names = {first:?}; clients reject a certificate for another host"
+    );
     reader.cx.hint(&reader.key_position(LISTENER.tls), message, advice);
 }
 
