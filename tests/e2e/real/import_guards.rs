@@ -206,6 +206,13 @@ fn a_location_that_is_exempt_from_a_guard_stays_open() {
             ),
             401,
         ),
+        (
+            format!(
+                "location ^~ /docs/ {{ rewrite ^/docs/(.*) /v1/$1 break; {proxy} }} \
+                 location ~ svg {{ {PASSWORD} {proxy} }}"
+            ),
+            401,
+        ),
         ("location ^~ /docs/ {} location ~ svg { deny all; }".to_owned(), 403),
     ] {
         // The second server becomes a site.

@@ -6,6 +6,7 @@
 use super::DraftConfig;
 use crate::request_set::Field;
 use crate::routes::Route;
+use crate::statement::Line;
 use crate::table::{PATH_REWRITES, Table};
 
 const GUARDS: [&str; 5] =
@@ -67,11 +68,12 @@ fn serve_guarded(table: &mut Table) {
 }
 
 /// Whether the original checks no other path of the route's requests. nginx does not check the path
-/// that a `proxy_pass` with a URI makes.
+/// that a `proxy_pass` with a URI makes, or a `rewrite` with `break`.
 fn checks_one_path(table: &Table) -> bool {
-    let is_of_proxy_pass = |key: &str| table.line(key).is_some_and(|line| line.is("proxy_pass"));
+    let is_final = |line: &Line| line.is("proxy_pass, rewrite * * break");
     let mut rewrites = PATH_REWRITES.into_iter().filter(|key| table.has(key));
-    rewrites.all(is_of_proxy_pass) && !OTHER_PATHS.iter().any(|key| table.has(key))
+    rewrites.all(|key| table.line(key).is_some_and(is_final))
+        && !OTHER_PATHS.iter().any(|key| table.has(key))
 }
 
 /// Whether a route serves files, and its index files can meet no guard in the original either. That
