@@ -37,7 +37,17 @@ pub(crate) fn read(
     name: &str,
     text: &str,
 ) -> Result<Vec<Line>, Error> {
-    Ok(syntax::read(reader, name, text)?.iter().map(simplify::simplified).collect())
+    read_keeping(reader, name, text, |_| false)
+}
+
+/// Like [`read`], but an `include` stays if `may_stay` accepts it, and each line of its file.
+pub(crate) fn read_keeping(
+    reader: &mut IncludeReader<'_>,
+    name: &str,
+    text: &str,
+    may_stay: fn(&Line) -> bool,
+) -> Result<Vec<Line>, Error> {
+    Ok(syntax::read(reader, name, text, may_stay)?.iter().map(simplify::simplified).collect())
 }
 
 pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConfig, Error> {

@@ -13,8 +13,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use crate::certbot::renewals::{self, Renewal};
+use crate::nginx::read_keeping;
 use crate::statement::inner_ports::{PortRules, has_record};
-use crate::statement::{Challenges, Error, Line, Note, Status, collect_notes, flattened};
+use crate::statement::{
+    Challenges, Error, IncludeReader, Line, Note, Status, collect_notes, flattened,
+};
 use crate::{Dialect, SourceConfig, Translation};
 
 /// The first line of every copy.
@@ -198,11 +201,8 @@ impl SourceConfig<'_> {
         let is_needed = servers.iter().any(|one| selection.blocks.contains_key(&one.location));
         let ports = &draft.original_ports.by_name;
         let record = draft.original_ports.record(&selection.ports);
-        let copy = (is_needed && !is_closed).then(|| match self.dialect {
-            Dialect::Nginx => nginx::copy(&lines, &selection, ports),
-            Dialect::Haproxy => haproxy::copy(self.text, &lines, &selection, ports),
-            Dialect::Caddy | Dialect::Pen => caddy::copy(&lines, &selection, ports),
-        });
+        let has_copy = is_needed && !is_closed;
+        let copy = has_copy.then(|| self.copy(&lines, &selection, ports)).transpose()?;
 
         let is_all_kept =
             is_needed && servers.iter().all(|one| selection.blocks.contains_key(&one.location));
@@ -222,6 +222,25 @@ impl SourceConfig<'_> {
             is_all_kept,
             hosts: nginx::exact_hosts(&lines),
             renewals: lineages.into_iter().filter_map(|own| own.renewal(&draft)).collect(),
+        })
+    }
+
+    /// The configuration that the original must run with.
+    fn copy(
+        &self,
+        lines: &[Line],
+        selection: &Selection,
+        ports: &BTreeMap<String, u16>,
+    ) -> Result<String, Error> {
+        Ok(match self.dialect {
+            Dialect::Nginx => {
+                let mut reader = IncludeReader::new(self.source);
+                let written =
+                    read_keeping(&mut reader, self.name, self.text, nginx::needs_no_change)?;
+                nginx::copy(lines, &written, selection, ports)
+            }
+            Dialect::Haproxy => haproxy::copy(self.text, lines, selection, ports),
+            Dialect::Caddy | Dialect::Pen => caddy::copy(lines, selection, ports),
         })
     }
 

@@ -1,5 +1,6 @@
-//! nginx behind Evenkeel. The copy has all included files, and every server of a forwarded address,
-//! so that the default server and the TLS settings of that address stay the same.
+//! nginx behind Evenkeel. The copy has every server of a forwarded address, so that the default server and
+//! the TLS settings of that address stay the same. It includes the files that need no change, so that
+//! their later edits take effect, and has the content of the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -187,11 +188,31 @@ fn real_ip_lines(server: &Line, http: &Line, is_forwarded: bool) -> Vec<Line> {
     lines
 }
 
-pub(super) fn copy(lines: &[Line], selection: &Selection, ports: &BTreeMap<String, u16>) -> String {
+/// Whether the copy can have this line as it is.
+pub(super) fn needs_no_change(line: &Line) -> bool {
+    let is_moved = match line.block {
+        Some(_) => line.is("http, server") || line.is(OTHER_SERVICES),
+        None => line.is("listen, ssl, return 444") || line.is(REAL_IP),
+    };
+    !is_moved && line.words().into_iter().all(|word| with_outer_names(word) == word)
+}
+
+/// `lines` has the content of all included files, and `written` only of those that need a change.
+pub(super) fn copy(
+    lines: &[Line],
+    written: &[Line],
+    selection: &Selection,
+    ports: &BTreeMap<String, u16>,
+) -> String {
+    // The 403 of a subrequest does reach `error_page`.
+    let all = flattened(lines);
+    let may_reject =
+        !["auth_request", "error_page"].iter().all(|name| all.iter().any(|line| line.is(name)));
+
     let mut text = String::new();
-    for top in lines {
+    for top in written {
         if top.is("http") {
-            let inner = moved_servers(top, selection, ports);
+            let inner = moved_servers(top, selection, ports, may_reject);
             let whole = [Statement::new("", &["http"], Some(inner.clone()))];
             write(if is_implied(top) { &inner } else { &whole }, 0, &mut text);
         } else if !top.is(OTHER_SERVICES) || selection.has(top) {
@@ -202,14 +223,14 @@ pub(super) fn copy(lines: &[Line], selection: &Selection, ports: &BTreeMap<Strin
 }
 
 /// The content of `http`.
-fn moved_servers(http: &Line, selection: &Selection, ports: &BTreeMap<String, u16>) -> Vec<Line> {
+fn moved_servers(
+    http: &Line,
+    selection: &Selection,
+    ports: &BTreeMap<String, u16>,
+    may_reject: bool,
+) -> Vec<Line> {
     let added = |words: &[&str]| Statement::new("", words, None);
     let mut lines = Vec::new();
-
-    // The 403 of a subrequest does reach `error_page`.
-    let all = flattened(http.children());
-    let may_reject =
-        !["auth_request", "error_page"].iter().all(|name| all.iter().any(|line| line.is(name)));
 
     for line in http.children().iter().filter(|line| !line.is(REAL_IP)) {
         if !line.is("server") {

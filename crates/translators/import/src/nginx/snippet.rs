@@ -106,7 +106,7 @@ impl Snippet {
     /// The first directive that is not translated and may restrict access.
     pub fn read(name: &str, text: &str, templates: Templates<'_>) -> Result<Self, Error> {
         let mut reader = IncludeReader::new(&NoFiles);
-        let read = syntax::read(&mut reader, name, text);
+        let read = syntax::read(&mut reader, name, text, |_| false);
         let lines = reader.finish(read)?;
         Self::of_block(&lines, templates)
     }

@@ -5,7 +5,7 @@ use std::str::Chars;
 
 use evenkeel_translation::syntax::split_variable;
 
-use crate::statement::{Error, IncludeReader, Line, MAX_DEPTH, Statement, Status};
+use crate::statement::{Error, IncludeReader, Line, MAX_DEPTH, Statement, Status, flattened};
 
 /// The directives that name a file, relative to the configuration.
 const WITH_PATH: &str = "ssl_certificate, ssl_certificate_key, ssl_client_certificate, ssl_crl, auth_basic_user_file, \
@@ -24,8 +24,9 @@ pub(crate) fn read(
     reader: &mut IncludeReader<'_>,
     name: &str,
     text: &str,
+    may_stay: fn(&Line) -> bool,
 ) -> Result<Vec<Line>, Error> {
-    let lines = Parser::new(name, text).block(reader, 0, false)?;
+    let lines = Parser::new(name, text, may_stay).block(reader, 0, false)?;
     if lines.iter().any(|line| line.is("server")) {
         let http = Statement::new(name, &["http"], Some(lines));
         return Ok(vec![http]);
@@ -69,11 +70,13 @@ struct Parser<'t> {
     name: &'t str,
     chars: Peekable<Chars<'t>>,
     line: usize,
+    /// Whether a line may stay in its included file.
+    may_stay: fn(&Line) -> bool,
 }
 
 impl<'t> Parser<'t> {
-    fn new(name: &'t str, text: &'t str) -> Self {
-        Self { name, chars: text.chars().peekable(), line: 1 }
+    fn new(name: &'t str, text: &'t str, may_stay: fn(&Line) -> bool) -> Self {
+        Self { name, chars: text.chars().peekable(), line: 1, may_stay }
     }
 
     fn block(
@@ -115,13 +118,7 @@ impl<'t> Parser<'t> {
             };
             let line = Statement::new(&location, &std::mem::take(&mut words), block);
             if line.is("include") {
-                let files =
-                    reader.include(&location, &include_path(reader, line.word(1)), depth)?;
-                // It stays for a note: the files may be on another machine.
-                lines.extend(files.is_empty().then_some(line));
-                for (name, text) in files {
-                    lines.extend(Parser::new(&name, &text).block(reader, depth + 1, false)?);
-                }
+                lines.extend(self.include(line, reader, depth)?);
             } else if line.is("root, alias") && !line.word(1).starts_with(['/', '$']) {
                 lines.push(below_prefix(&line, reader));
             } else if line.is(WITH_PATH) {
@@ -134,6 +131,33 @@ impl<'t> Parser<'t> {
                 lines.push(line);
             }
         }
+    }
+
+    /// The lines that take the place of an `include`.
+    fn include(
+        &self,
+        line: Line,
+        reader: &mut IncludeReader<'_>,
+        depth: usize,
+    ) -> Result<Vec<Line>, Error> {
+        let files = reader.include(&line.location, &include_path(reader, line.word(1)), depth)?;
+        if files.is_empty() {
+            // The line stays for a note: the files may be on another machine.
+            return Ok(vec![line]);
+        }
+
+        let mut lines = Vec::new();
+        for (name, text) in files {
+            let content =
+                Parser::new(&name, &text, self.may_stay).block(reader, depth + 1, false)?;
+            if (self.may_stay)(&line) && flattened(&content).into_iter().all(self.may_stay) {
+                let path = reader.source.absolute(&name);
+                lines.push(Statement::new(&line.location, &["include", &path], None));
+            } else {
+                lines.extend(content);
+            }
+        }
+        Ok(lines)
     }
 
     fn next_if(&mut self, fits: impl FnOnce(&char) -> bool) -> Option<char> {

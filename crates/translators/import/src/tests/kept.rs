@@ -417,3 +417,13 @@ fn the_ports_of_a_copy_without_a_known_record_are_not_used_again() {
         }
     }
 }
+
+#[test]
+fn the_copy_includes_the_files_that_need_no_change() {
+    let copy = nginx("", "odd; include /etc/denied.conf; include /etc/port.conf;").copy.unwrap();
+    assert!(copy.contains("include /etc/denied.conf;") && !copy.contains("192.0.2.1"), "{copy}");
+    assert!(
+        copy.contains("x-port $proxy_protocol_server_port") && !copy.contains("port.conf"),
+        "{copy}"
+    );
+}
