@@ -18,7 +18,7 @@ use crate::request_set::{Field, RequestSet};
 use crate::routes::{Route, next_routes, rate_limits};
 use crate::site::Site;
 use crate::statement::inner_ports::InnerPorts;
-use crate::statement::{Line, Note, Source, Status, collect_notes};
+use crate::statement::{Line, Note, Source, Status, collect_notes, flattened};
 use crate::table::{Block, Content, Header, Item, Key, Origin, Style, Table};
 use crate::values::{is_bare, list, replacement, text};
 
@@ -143,6 +143,27 @@ impl DraftConfig {
         route.set(key!("rewrite.host"), ADMIN_ADDRESS, line);
         line.note(Status::Changed, "this path serves Evenkeel's metrics, in the Prometheus format");
         route
+    }
+
+    /// Adds a list for each file of these lines that an `allow` or a `deny` names.
+    pub(crate) fn add_address_lists(&mut self, lines: &[Line]) {
+        let tables = self.listeners.iter().flat_map(|listener| {
+            listener.written_routes().map(|route| &route.table).chain([&listener.table])
+        });
+        let rules =
+            tables.flat_map(|table| [key!("allow"), key!("deny")].map(|key| table.value(key)));
+        let entries = rules.flatten().flat_map(|value| value.data.strings());
+        let used: BTreeSet<&str> =
+            entries.filter_map(|entry| entry.strip_prefix("list:")).collect();
+
+        for line in flattened(lines) {
+            if let Some(file) = line.address_file.get()
+                && used.contains(&*file.list_name)
+            {
+                let key = Key::named(key!("list.NAME.file"), &file.list_name);
+                self.top.set(key, &*file.path, line);
+            }
+        }
     }
 
     /// The originals follow all symbolic links, and we only those that stay in their root.
@@ -361,7 +382,7 @@ impl Listener {
 }
 
 #[derive(Debug, Default)]
-struct Names {
+pub(crate) struct Names {
     taken: BTreeSet<String>,
     /// The last number that was appended to each stem.
     numbers: BTreeMap<String, usize>,
@@ -369,7 +390,7 @@ struct Names {
 
 impl Names {
     /// Takes a valid, unused name derived from `wanted`.
-    fn unique(&mut self, wanted: &str) -> String {
+    pub(crate) fn unique(&mut self, wanted: &str) -> String {
         let parts = wanted.split(|c| !is_bare(c)).filter(|part| !part.is_empty());
         let mut stem = parts.collect::<Vec<_>>().join("-");
         // Room for a number within 64 bytes.

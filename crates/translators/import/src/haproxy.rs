@@ -1,6 +1,7 @@
 //! HAProxy: a frontend becomes a listener for each kind of `bind`, a backend a pool, and the rules
 //! of both routes.
 
+mod address_files;
 mod affinity;
 mod backend;
 mod bandwidth;
@@ -56,6 +57,7 @@ pub(crate) fn translate(lines: &[Line], source: &dyn Source) -> Result<DraftConf
     for proxy in sections.proxies.iter().filter(|proxy| proxy.head.is("frontend, listen")) {
         frontend::translate(&sections, proxy, &mut draft)?;
     }
+    draft.add_address_lists(lines);
     cache::translate_sections(&sections.caches, &mut draft);
     process::resolver(&mut draft);
     if let Some(line) = sections.global("chroot") {

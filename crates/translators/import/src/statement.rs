@@ -98,6 +98,16 @@ pub(crate) struct Statement {
     pub(crate) forwarding: Option<Forwarding>,
     /// Set for a block that must serve the challenges of certbot before its own rules.
     pub(crate) challenges: Vec<Challenges>,
+    /// Set if its only test of the client's address has all its values from this file.
+    pub(crate) address_file: OnceCell<Rc<AddressFile>>,
+}
+
+/// A file with addresses, which the result can read itself.
+#[derive(Debug)]
+pub(crate) struct AddressFile {
+    pub(crate) path: String,
+    /// The name of its `[list.NAME]`.
+    pub(crate) list_name: String,
 }
 
 /// The HTTP challenges for one certificate of certbot.

@@ -2,6 +2,7 @@
 //! are in `tests/e2e/real`.
 
 mod access;
+mod address_files;
 mod balancing;
 mod bandwidth;
 mod caches;
@@ -29,6 +30,9 @@ impl Source for Files {
             "itself" => "include itself;",
             "plain.list" => "# default\na.pem [alpn h2,http/1.1]\nb.pem [] b.test",
             "mutual.list" => "a.pem [alpn h2 verify required ca-file ca.pem] a.test",
+            "/etc/bad.lst" | "/srv/bad.lst" | "/etc/good.lst" => "# none\n192.0.2.1",
+            "/etc/denied.conf" => "deny 192.0.2.1;",
+            "/etc/port.conf" => "add_header x-port $server_port;",
             "/srv/50x.html" => "<p>Sorry</p>",
             "robots.http" => "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\n\r\nDisallow: /",
             _ => return Ok(Vec::new()),
@@ -71,6 +75,10 @@ impl evenkeel_config::Source for AnyFolder {
 
     fn authorities(&self, _: Option<&str>) -> Result<String, String> {
         Ok(include_str!("validation/stand-in-ca.pem").to_owned())
+    }
+
+    fn data_file(&self, path: &str) -> (std::path::PathBuf, Result<Vec<u8>, String>) {
+        (path.into(), Ok("192.0.2.1".into()))
     }
 
     fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {

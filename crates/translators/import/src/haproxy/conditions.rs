@@ -3,12 +3,14 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
+use super::address_files::ListUse;
+use super::syntax::note_copied;
 use super::users::Admitted;
 use crate::networks::network;
 use crate::pattern::Pattern;
 use crate::request_set::{Field, MAX_NETWORKS, RequestSet};
 use crate::routes::RequestCase;
-use crate::statement::{Line, Source, Status};
+use crate::statement::{AddressFile, Line, Source, Status};
 use crate::values::number;
 
 /// Together, these stay within the length of a regular expression.
@@ -24,6 +26,8 @@ enum AclTest {
     /// Whether the request is in one of these sets, as seen at this layer.
     Request(Layer, Vec<RequestSet>),
     Not(Box<Self>),
+    /// Whether the client's address is in this file. The second test has its present content.
+    InFile(Rc<AddressFile>, Box<Self>),
     IsTls,
     /// Whether a connection that passes through begins with a ClientHello.
     IsHello,
@@ -91,6 +95,7 @@ impl<'a> Acls<'a> {
                 line.note(Status::Missing, "routes have no such condition");
                 AclTest::Unknown
             });
+            let test = test.with_file_of(line);
             let acl = acls.entry(line.word(1).to_owned()).or_default();
             if acl.last_mut().and_then(|(last, _)| Rc::get_mut(last)?.add_networks(&test)).is_some()
             {
@@ -109,10 +114,10 @@ impl<'a> Acls<'a> {
         let mut alternatives = Vec::new();
         let mut terms = Vec::new();
         let mut wanted = true;
-        let own = |words: &[&str]| {
-            let test = test(words, &self.variables, self.source).unwrap_or(AclTest::Unknown);
-            vec![(Rc::new(test), line.clone())]
-        };
+        let read =
+            |words: &[&str]| test(words, &self.variables, self.source).unwrap_or(AclTest::Unknown);
+        let alone = |test: AclTest| vec![(Rc::new(test), line.clone())];
+        let own = |words: &[&str]| alone(read(words));
         let mut rest = words.iter().copied().skip(start + 1);
         while let Some(word) = rest.next() {
             let name = word.trim_start_matches('!');
@@ -123,7 +128,12 @@ impl<'a> Acls<'a> {
                     alternatives.push(std::mem::take(&mut terms));
                     continue;
                 }
-                "{" => own(&rest.by_ref().take_while(|word| *word != "}").collect::<Vec<_>>()),
+                "{" => {
+                    let words: Vec<_> = rest.by_ref().take_while(|word| *word != "}").collect();
+                    let test = read(&words);
+                    let is_address = words.first() == Some(&"src");
+                    alone(if is_address { test.with_file_of(line) } else { test })
+                }
                 _ if let Some(acl) = self.named.get(name) => acl.clone(),
                 "TRUE" => own(&["always_true"]),
                 "FALSE" => own(&["always_false"]),
@@ -177,6 +187,30 @@ impl Condition {
             }
         }
         Some((admitted, Self { start: self.start, is_unless: self.is_unless, alternatives }))
+    }
+
+    /// Splits a condition that depends on one file of addresses. Returns that file, how a rejection
+    /// with this condition uses it, and the condition under which it does.
+    pub(super) fn without_address_file(&self) -> Option<(&Rc<AddressFile>, ListUse, Self)> {
+        let [terms] = &self.alternatives[..] else { return None };
+        if self.is_unless && terms.len() > 1 {
+            return None;
+        }
+
+        let (at, wanted, file) = terms.iter().enumerate().find_map(|(at, (wanted, acl))| {
+            let [(test, _)] = &acl[..] else { return None };
+            let AclTest::InFile(file, _) = &**test else { return None };
+            Some((at, *wanted, file))
+        })?;
+        let list_use = if wanted == self.is_unless { ListUse::Allow } else { ListUse::Deny };
+
+        let mut others = terms.clone();
+        others.remove(at);
+        Some((
+            file,
+            list_use,
+            Self { start: self.start, is_unless: false, alternatives: vec![others] },
+        ))
     }
 
     /// The request limit, if the condition only tests whether a client has exceeded it.
@@ -238,6 +272,16 @@ fn any<T>(all: &[T], mut holds: impl FnMut(&T) -> Option<bool>) -> Option<bool> 
 }
 
 impl AclTest {
+    /// Marks a test of addresses that has its values from the file of `line`.
+    fn with_file_of(self, line: &Line) -> Self {
+        match (line.address_file.get(), &self) {
+            (Some(file), Self::Request(Layer::Address, _)) => {
+                Self::InFile(Rc::clone(file), Box::new(self))
+            }
+            _ => self,
+        }
+    }
+
     /// Joins two lists of networks if one route can hold both.
     fn add_networks(&mut self, other: &Self) -> Option<()> {
         let (Self::Request(Layer::Address, own), Self::Request(Layer::Address, more)) =
@@ -270,6 +314,10 @@ impl AclTest {
                     .then(|| case.holds(sets, line))
             }
             Self::Not(inner) => inner.holds(case, context, line).map(|holds| !holds),
+            Self::InFile(file, content) => {
+                note_copied(line, &file.path);
+                content.holds(case, context, line)
+            }
             Self::Env(value) => {
                 line.note(Status::Changed, "the variable is read once, from the environment of the import; if it is not set there, it matches nothing");
                 Some(*value)

@@ -349,13 +349,24 @@ fn certificate_list(sections: &Sections<'_>, file: &str, line: &Line) -> Option<
 
 /// Translates `tcp-request connection`.
 fn admission(proxy: &Proxy, bind: &Line, listener: &mut Table) -> Result<AccessRules, Error> {
-    const KEYWORD: &str = "tcp-request connection";
-    let routes = explore(&proxy.head, &mut |case| {
-        RuleInterpreter::new(case, Layer::Address, false, None)
-            .run(proxy, KEYWORD)
-            .err()
-            .unwrap_or_default()
-    })?;
+    let run = |follows_files: bool| {
+        explore(&proxy.head, &mut |case| {
+            RuleInterpreter::new(case, Layer::Address, false, None).admit(proxy, follows_files)
+        })
+    };
+
+    // A listener's lists apply to all its clients, and with a PROXY header to other addresses.
+    let has_unix_socket = proxy.all("bind").iter().any(|line| line.word(1).contains('/'));
+    if !listener.has(key!("proxy_protocol"))
+        && !has_unix_socket
+        && let [only] = &run(true)?[..]
+        && (only.table.has(key!("allow")) || only.table.has(key!("deny")))
+    {
+        listener.extend(&only.table);
+        return Ok(AccessRules::default());
+    }
+
+    let routes = run(false)?;
     let mut access = AccessRules::default();
     for route in &routes {
         access.push(

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use evenkeel_http_filters::HeaderRules;
 use evenkeel_types::Regex;
 
+use super::address_files::AddressGuards;
 use super::cache::CacheActions;
 use super::client_limit::ClientLimit;
 use super::conditions::{Condition, Layer, RuleContext};
@@ -49,6 +50,8 @@ pub(super) struct RuleInterpreter<'a> {
     limit: Table,
     /// The `basic_auth`, which also guards the responses of later rules.
     password: Table,
+    /// The same for the files of addresses. `None` if their content must be copied instead.
+    addresses: Option<AddressGuards>,
     cache: CacheActions,
     /// The rule that has asked for the Prometheus exporter.
     exporter: Option<Line>,
@@ -69,6 +72,7 @@ impl<'a> RuleInterpreter<'a> {
             route: Table::default(),
             limit: Table::default(),
             password: Table::default(),
+            addresses: (layer == Layer::Http).then(AddressGuards::default),
             cache: CacheActions::default(),
             exporter: None,
             is_denied: false,
@@ -89,7 +93,20 @@ impl<'a> RuleInterpreter<'a> {
         }
         self.route.extend(&self.limit);
         self.route.extend(&self.password);
+        self.addresses.iter().for_each(|guards| guards.write(&mut self.route));
         self.run(front, "http-after-response").err().unwrap_or(self.route)
+    }
+
+    /// Runs the rules for connections. Returns their rejection, or else the lists that the client must pass.
+    pub(super) fn admit(mut self, proxy: &Proxy, follows_files: bool) -> Table {
+        self.addresses = follows_files.then(AddressGuards::default);
+        if let Err(rejection) = self.run(proxy, "tcp-request connection") {
+            return rejection;
+        }
+
+        let mut lists = Table::default();
+        self.addresses.iter().for_each(|guards| guards.write(&mut lists));
+        lists
     }
 
     fn forward(
@@ -261,7 +278,7 @@ impl<'a> RuleInterpreter<'a> {
     }
 
     /// Runs the rules with this keyword.
-    pub(super) fn run(&mut self, proxy: &Proxy, keyword: &str) -> RuleResult {
+    fn run(&mut self, proxy: &Proxy, keyword: &str) -> RuleResult {
         if keyword.starts_with("http-") && self.view.layer != Layer::Http {
             return Ok(());
         }
@@ -281,6 +298,7 @@ impl<'a> RuleInterpreter<'a> {
             let is_translated = action == ["track-sc0", "src"]
                 || client_limit.as_ref().is_some_and(|limit| limit.has_rule(line))
                 || self.rate_limit(proxy, line, condition).is_some()
+                || self.guard_by_file(action, line, condition).is_some()
                 || self.require_password(proxy, line, condition)?
                 || (action.len() + skipped == words.len()
                     && self.replace_in_response(line).is_some());
@@ -347,6 +365,36 @@ impl<'a> RuleInterpreter<'a> {
             search = self.case.search(at + 1..rules.len());
         }
         Ok(())
+    }
+
+    /// Translates a rule that rejects clients by a file of addresses. `None` for any other rule.
+    fn guard_by_file(&mut self, action: &[&str], line: &Line, condition: &Condition) -> Option<()> {
+        let is_rejection = matches!(
+            action,
+            ["deny" | "reject" | "silent-drop"] | ["deny", "deny_status" | "status", "403"]
+        );
+        if !is_rejection || !line.is("http-request, tcp-request") {
+            return None;
+        }
+        let (file, list_use, others) = condition.without_address_file()?;
+        let guards = self.addresses.as_mut()?;
+        if !guards.can_add(file, list_use) {
+            return None;
+        }
+
+        self.view.is_rejection = true;
+        let applies = others.holds(self.case, &self.view);
+        self.view.is_rejection = false;
+        if applies? {
+            guards.add(file, list_use, line);
+            if self.view.layer == Layer::Http {
+                line.note(
+                    Status::Changed,
+                    "the file is followed, and a rejected client gets Evenkeel's own 403",
+                );
+            }
+        }
+        Some(())
     }
 
     /// Returns whether the rule is an `auth` for the requests without a valid password.

@@ -1,8 +1,12 @@
 //! Lines, words and sections.
 
+use std::collections::HashMap;
 use std::ops::RangeInclusive;
+use std::path::Path;
+use std::rc::Rc;
 
-use crate::statement::{Error, IncludeReader, Line, Source, Statement, Status};
+use crate::draft::Names;
+use crate::statement::{AddressFile, Error, IncludeReader, Line, Source, Statement, Status};
 
 const SECTIONS: &str = "global, defaults, frontend, backend, listen, userlist, peers, resolvers, mailers, cache, program, \
     http-errors, ring, log-forward, fcgi-app, crt-store, traces, acme";
@@ -14,6 +18,8 @@ pub(crate) fn read(
     text: &str,
 ) -> Result<Vec<Line>, Error> {
     let mut sections: Vec<(Line, Vec<Line>)> = Vec::new();
+    let mut address_files = HashMap::<String, Rc<AddressFile>>::new();
+    let mut list_names = Names::default();
     for (index, line) in text.lines().enumerate() {
         let location = format!("{name}:{}", index + 1);
         let failed = |why: String| Error::at(&location, &why);
@@ -35,11 +41,19 @@ pub(crate) fn read(
         if words.first().is_some_and(|first| first.starts_with("http-")) {
             words = words.iter().map(|word| with_fetched_variables(word, reader.source)).collect();
         }
+        let path = address_file(&words).map(|path| reader.source.absolute(path));
         let mut copied = Vec::new();
         let words = with_lists(reader, &location, words, &mut copied)?;
         let line = Statement::new(&location, &words, None);
-        for file in copied {
-            line.note(Status::Changed, &format!("the entries of {file} are copied, and later changes of that file have no effect; for addresses, see docs/guides/address-lists.md"));
+        if let Some(path) = path {
+            let file = address_files.entry(path.clone()).or_insert_with(|| {
+                let stem = Path::new(&path).file_stem().unwrap_or_default().to_string_lossy();
+                let list_name = list_names.unique(&stem);
+                Rc::new(AddressFile { path, list_name })
+            });
+            line.address_file.get_or_init(|| Rc::clone(file));
+        } else {
+            copied.iter().for_each(|file| note_copied(&line, file));
         }
         match sections.last_mut() {
             _ if line.words().is_empty() => {}
@@ -61,6 +75,26 @@ pub(crate) fn read(
         .into_iter()
         .map(|(head, lines)| Statement::new(&head.location, &head.words(), Some(lines)))
         .collect())
+}
+
+pub(super) fn note_copied(line: &Line, file: &str) {
+    let why =
+        format!("the entries of {file} are copied, and later changes of that file have no effect");
+    line.note(Status::Changed, &why);
+}
+
+/// The `FILE` of a line whose only `src` and only `-f` are in a test `src -f FILE`.
+fn address_file(words: &[String]) -> Option<&str> {
+    let count = |wanted: &str| words.iter().filter(|word| *word == wanted).count();
+    if count("src") != 1 || count("-f") != 1 {
+        return None;
+    }
+
+    let from_fetch = words.iter().map(String::as_str).skip_while(|word| *word != "src");
+    match from_fetch.take_while(|word| *word != "}").collect::<Vec<_>>()[..] {
+        ["src", "-f", file] | ["src", "-m", "ip", "-f", file] => Some(file),
+        _ => None,
+    }
 }
 
 /// Replaces each `%[env(NAME)]` whose variable is set. Any other stays, and so needs a decision.

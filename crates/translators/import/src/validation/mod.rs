@@ -78,6 +78,10 @@ impl Source for StandIns {
         self.certificate(AUTHORITY.into())
     }
 
+    fn data_file(&self, path: &str) -> (std::path::PathBuf, Result<Vec<u8>, String>) {
+        (path.into(), Ok("192.0.2.1".into()))
+    }
+
     fn served_folder(&self, path: &str) -> Result<ServedFolder, String> {
         Ok(ServedFolder { path: path.into(), problem: None })
     }
