@@ -38,6 +38,28 @@ fn failed_check_moves_the_address_and_the_hook_is_retried_until_it_succeeds() {
 }
 
 #[test]
+fn a_machine_that_starts_without_its_certificate_takes_the_address_only_once_that_is_back() {
+    let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
+    let working = lan.start(1, "b", "priority = 100");
+    wait_role(&working, "active", "peer-silent");
+
+    let dir = TempDir::new();
+    let file = dir.path().join("shop.pem");
+    let keys = format!(
+        "priority = 200\n[listener.secure]\nbind = ':443'\nprotocol = 'http'\npool = 'app'\n\
+         tls.certificates = {file:?}\n[pool.app]\ntargets = []"
+    );
+    let broken = lan.start(0, "a", &keys);
+    wait_until("the fault to be shown", WAIT_TIMEOUT, || {
+        router(&broken).fault.is_some_and(|fault| fault.contains("shop.pem cannot be used"))
+    });
+    assert!(router(&broken).priority < 100, "{:?}", router(&broken));
+
+    evenkeel_testkit::TestCa::new("vrrp").issue(&["shop.test"]).write(&file);
+    lan.wait_responder("a");
+}
+
+#[test]
 fn a_machine_whose_hook_cannot_claim_the_address_leaves_it_to_the_other() {
     let Ok(lan) = Lan::new(3) else { skip!("no network namespaces") };
     let a = lan.start(0, "a", "priority = 200\non_change = ['test', '{role}', '!=', 'active']");
