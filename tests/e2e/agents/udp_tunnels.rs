@@ -4,7 +4,10 @@ use std::collections::HashSet;
 use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
-use evenkeel_testkit::{Config, Evenkeel, Origin, WAIT_TIMEOUT, signal, wait_until};
+use evenkeel_testkit::{
+    ChildProcess, Config, Evenkeel, Origin, TempDir, WAIT_TIMEOUT, command, signal, skip,
+    wait_until,
+};
 
 use crate::agents::helpers::{AgentProgram, agent_count, listener, port, spawn, start_agent};
 use crate::support::start;
@@ -45,6 +48,36 @@ fn datagrams_of_every_size_are_echoed_through_an_agent() {
         spawn(&format!("agent udp shop {server} --connect http://127.0.0.1:{}", port(&balancer)));
     wait_until("the agent", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 1);
     assert_echoes_every_size(balancer.web());
+}
+
+#[test]
+fn the_small_agent_follows_the_name_of_its_server() {
+    let old = EchoServer::start("old");
+    let _new = EchoServer::at(([127, 0, 0, 2], old.addr.port()).into(), "new");
+    let files = TempDir::new();
+    let hosts = files.write("hosts", "127.0.0.1 game.test\n");
+    let with_hosts = || {
+        let mut unshare = command("unshare");
+        let mount = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
+        unshare.args(["--mount", "sh", "-c", mount]).arg(&hosts);
+        unshare
+    };
+    if !with_hosts().arg("true").output().is_ok_and(|output| output.status.success()) {
+        skip!("a hosts file of its own needs root");
+    }
+
+    let balancer = balancer("");
+    let line = format!("udp shop game.test:{} --connect {}", old.addr.port(), port(&balancer));
+    let plain = AgentProgram::Small.command(&line);
+    let mut agent = with_hosts();
+    agent.arg(plain.get_program()).args(plain.get_args());
+    let _agent = ChildProcess::spawn(agent).unwrap();
+    wait_until("the agent", WAIT_TIMEOUT, || agent_count(&balancer, "app") == 1);
+    let client = UdpClient::new(balancer.web());
+    assert_eq!(client.server_name(), "old");
+
+    files.write("hosts", "127.0.0.2 game.test\n");
+    wait_until("the new address", 2 * WAIT_TIMEOUT, || client.server_name_with_retries() == "new");
 }
 
 #[test]
