@@ -16,13 +16,15 @@ use evenkeel_disk::{FileAccess, write_state};
 use evenkeel_net::process::own_user;
 use serde::{Deserialize, Serialize};
 
-use super::loader::{LoadError, load_revision};
+use super::loader::{LoadError, load_revision, read_regular};
 use super::revisions::{Revision, ScriptFiles};
 use crate::process::privileges;
 use crate::process::state_dir::instance_path;
 
 const EXTENSION: &str = "rollback";
 const VERSION: u64 = 1;
+/// Room for two of the largest configurations, with their scripts.
+const MAX_BYTES: usize = 256 << 20;
 
 /// Why a stored rollback cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -89,7 +91,7 @@ pub(crate) fn restore(
         return Err(RestoreError::Owner);
     }
 
-    let [withdrawn, restored] = parse(&std::fs::read_to_string(path)?)?;
+    let [withdrawn, restored] = parse(&read_regular(path, MAX_BYTES).map_err(io::Error::other)?)?;
     let Some((config, _)) = replacement([&withdrawn, &restored], loaded, file)? else {
         remove(path)?;
         return Ok(None);

@@ -205,7 +205,7 @@ fn files() -> Vec<(&'static str, String)> {
         ("access.log", format!("{logged}\n{logged}\n").replace(r"\u4e0a", "\u{4e0a}")),
         ("nginx.conf", "http {\n  include site.conf;\n}\n".to_owned()),
         ("site.conf", "server {\n  listen 8080;\n  location / { proxy_pass http://127.0.0.1:2; }\n}\n".to_owned()),
-        ("haproxy.cfg", "listen web\n  bind :8080\n  tcp-request connection reject if { src -f blocked.lst }\n  server a 127.0.0.1:2\n".to_owned()),
+        ("haproxy.cfg", "listen web\n  bind :8080\n  tcp-request connection reject if { src -f blocked.lst 192.0.2.9 }\n  server a 127.0.0.1:2\n".to_owned()),
         ("blocked.lst", "192.0.2.1\n192.0.2.2\n".to_owned()),
         ("pen.sh", "pen 8080 127.0.0.1:2\n".to_owned()),
     ]

@@ -56,7 +56,7 @@ mod tests {
     fn only_a_configuration_with_lists_is_checked_again() {
         assert_eq!(changes_in_a_minute("deny = ['192.0.2.0/24']"), 1);
         assert_eq!(
-            changes_in_a_minute("deny = ['list:bad']\n[list.bad]\nurl = 'https://a.test/'"),
+            changes_in_a_minute("deny = ['list:bad']\n[list.bad]\nurl = 'http://127.0.0.1:1/'"),
             6
         );
     }
