@@ -456,7 +456,7 @@ impl Worker {
 
         for connection in self.connections.of_worker(self.id) {
             if let Some(access) = restricted.get(&connection.listener)
-                && !access.admits(connection.client.ip())
+                && access.surely_rejects(connection.client.ip())
             {
                 self.connections.close(connection.id());
             }

@@ -5,8 +5,8 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::mpsc::channel;
 
 use evenkeel_testkit::{
-    Addr, Config, Load, LoadPlan, Origin, ScriptedServer, Stream, command, need, reconcile, skip,
-    wait_until,
+    Addr, Config, Load, LoadPlan, Origin, ScriptedServer, Stream, TempDir, command, need,
+    reconcile, skip, wait_until,
 };
 
 use crate::support::{is_portable, launch, need_linux, start};
@@ -191,6 +191,19 @@ fn a_new_deny_closes_the_connections_of_only_its_clients() {
     proxy.reload(Config::tcp().target(&server).listener("deny = ['127.0.0.66']"));
     wait_until("one connection", IO_TIMEOUT, || proxy.admin.connections().len() == 1);
     assert_eq!(exchange_line(&mut other, "x"), "x");
+}
+
+#[test]
+fn a_list_closes_the_connection_of_an_address_that_it_gains() {
+    let server = ScriptedServer::echo("a");
+    let files = TempDir::new();
+    let list = format!("[list.bad]\nfile = {:?}", files.write("bad", "192.0.2.1\n"));
+    let proxy = start(Config::tcp().target(&server).listener("deny = 'list:bad'").append(list));
+    let mut client = connect(proxy.web());
+    assert_eq!(line(&mut client), "a");
+
+    files.write("bad", "192.0.2.1\n127.0.0.1\n");
+    wait_until("its close", 2 * IO_TIMEOUT, || proxy.admin.connections().is_empty());
 }
 
 #[test]

@@ -24,6 +24,15 @@ impl AccessList {
         self.allow.as_ref().is_none_or(|groups| AddressGroup::any_has(groups, ip))
     }
 
+    /// Whether the rules are known to reject this address. Unlike a new client, an open connection is not
+    /// rejected because a list has no content yet.
+    pub fn surely_rejects(&self, ip: Option<IpAddr>) -> bool {
+        let Some(ip) = ip.map(|ip| ip.to_canonical()) else { return false };
+        let lacks = |group: &AddressGroup| group.contains(ip) == Some(false);
+        AddressGroup::any_has(&self.deny, ip)
+            || self.allow.as_ref().is_some_and(|groups| groups.iter().all(lacks))
+    }
+
     /// Whether it has no rule, and so admits everyone.
     #[inline]
     pub fn is_empty(&self) -> bool {

@@ -135,7 +135,7 @@ impl SessionWatch {
 
         let mut view = admitted.view.clone();
         worker.refresh(&mut view);
-        if !view.config.access.admits(admitted.live.client.ip()) {
+        if view.config.access.surely_rejects(admitted.live.client.ip()) {
             return Some(Reason::AddressDenied);
         }
         let current = self.route.current(&view);

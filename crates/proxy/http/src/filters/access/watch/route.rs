@@ -89,7 +89,7 @@ impl AdmittedRoute {
     /// Why `current` would reject the request, whatever credentials it had.
     pub(super) fn rejection(&self, view: &ListenerView, current: RouteMatch) -> Option<Reason> {
         let access = current.route(view).map(|route| &route.policies.access_control.access);
-        if access.is_some_and(|access| !access.admits(self.client)) {
+        if access.is_some_and(|access| access.surely_rejects(self.client)) {
             return Some(Reason::AddressDenied);
         }
 
