@@ -168,3 +168,20 @@ fn a_configured_idle_timeout_applies_from_the_first_datagram_even_behind_an_agen
     }
     assert!(proxy.admin.config().contains("idle_timeout = \"10m\""));
 }
+
+#[test]
+fn a_new_deny_ends_the_flows_of_only_its_clients() {
+    let server = EchoServer::start("a");
+    let proxy = start(Config::udp().target(&server));
+    let [denied, other] =
+        ["127.0.0.66:0", "127.0.0.65:0"].map(|at| UdpClient::from(at, proxy.web()));
+    assert_eq!([denied.server_name(), other.server_name()], ["a", "a"]);
+
+    proxy.reload(Config::udp().target(&server).listener("deny = '127.0.0.66'"));
+    wait_until("a rejected datagram", WAIT_TIMEOUT, || {
+        denied.send(b"who?");
+        proxy.admin.requests_ended("address-denied") > 0
+    });
+    let flows = proxy.admin.connections();
+    assert_eq!(Vec::from_iter(flows.iter().map(|flow| &flow.client)), [&other.addr().to_string()]);
+}

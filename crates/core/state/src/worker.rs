@@ -444,6 +444,12 @@ impl Worker {
         self.rule_changes.wait().await;
     }
 
+    /// A number that grows whenever the rules of access may have changed.
+    #[inline]
+    pub fn rules_version(&self) -> u64 {
+        self.rule_changes.count.get()
+    }
+
     /// Closes the TCP connections whose listener no longer admits their clients.
     fn close_denied(&self, config: &Config) {
         let restricted: HashMap<&ListenerName, &AccessList> = (config.listeners.iter())

@@ -59,6 +59,8 @@ pub(crate) struct SocketHandler {
     /// The listener, as soon as it is known.
     pub(crate) view: Option<CachedView>,
     generation: u64,
+    /// The [`Worker::rules_version`] that all flows have passed.
+    rules_version: u64,
     pub(crate) settings: ListenerSettings,
     pub(crate) flows: FlowTable<FlowState>,
     pub(crate) upstream: UpstreamSockets,
@@ -149,6 +151,7 @@ impl SocketHandler {
             is_starved: false,
             is_synced: false,
             sockets: 0,
+            rules_version: 0,
             listener,
         };
         handler.apply_config();
@@ -160,6 +163,9 @@ impl SocketHandler {
         self.refresh();
         self.ending.register_waker(cx);
         self.resume_flows(batch);
+        if self.rules_version != self.worker.rules_version() {
+            self.end_denied_flows();
+        }
         loop {
             let requests = self.poll_clients(cx, batch);
             self.hand_over_flows();
@@ -183,6 +189,24 @@ impl SocketHandler {
             Poll::Ready(())
         } else {
             Poll::Pending
+        }
+    }
+
+    /// Ends the flows of the clients that the listener no longer admits.
+    #[cold]
+    fn end_denied_flows(&mut self) {
+        self.rules_version = self.worker.rules_version();
+        let Some(view) = self.view.clone() else { return };
+        let access = &view.config.access;
+        if access.is_empty() {
+            return;
+        }
+
+        for flow in self.flows.ids() {
+            if access.surely_rejects(Some(self.client(flow).ip())) {
+                let ended = self.flows.end(flow, Reason::AddressDenied, uptime());
+                self.close(ended);
+            }
         }
     }
 

@@ -15,6 +15,8 @@ pub(super) struct RuleChanges {
     seen: RefCell<Weak<Config>>,
     /// The uptime at the last change that was reported.
     reported_at: Cell<Duration>,
+    /// How many changes were reported.
+    pub(super) count: Cell<u64>,
     changed: Notify,
 }
 
@@ -28,6 +30,7 @@ impl RuleChanges {
         if is_due {
             self.seen.replace(Arc::downgrade(config));
             self.reported_at.set(now);
+            self.count.update(|count| count + 1);
             self.changed.notify_waiters();
         }
         is_due
