@@ -26,7 +26,7 @@ pub(crate) use self::access::challenge::{challenge_page, hide_passes};
 pub(crate) use self::access::final_request::served_page;
 pub(crate) use self::access::login::{hide_login_cookies, login_page, route_of_login_endpoint};
 pub(crate) use self::access::user::{authenticated_user, copy_queue_client, queue_client};
-pub(crate) use self::access::watch::{ResponseWatch, SessionWatch, WatchedRequest};
+pub(crate) use self::access::watch::{EarlierGuard, ResponseWatch, SessionWatch, WatchedRequest};
 pub(crate) use self::chain::FilterChain;
 use self::compile::{Compile, CompileContext};
 pub(crate) use self::context::RequestContext;

@@ -32,8 +32,7 @@ pub(crate) struct UpgradedRelay<'a> {
     /// It is one stream of an HTTP/2 connection.
     pub(crate) is_stream: bool,
     pub(crate) client_socket: Option<&'a Socket>,
-    /// `None` if the process that it has moved from did not describe its route.
-    pub(crate) session: Option<SessionWatch>,
+    pub(crate) session: SessionWatch,
 }
 
 impl UpgradedRelay<'_> {
@@ -56,7 +55,7 @@ impl UpgradedRelay<'_> {
             record.set("protocol", "http");
             self.admitted.describe(&mut record);
             self.lease.iter().for_each(|lease| lease.describe(&mut record));
-            self.session.iter().for_each(|session| session.describe(&mut record));
+            self.session.describe(&mut record);
             record
         };
         let is_websocket = relay.is_websocket();
@@ -98,10 +97,7 @@ impl UpgradedRelay<'_> {
             target.is_gone_while(|| live.is_down(), timeout).await
         });
 
-        let lost_access = async {
-            let Some(session) = &self.session else { return pending().await };
-            Box::pin(session.ended(self.admitted)).await
-        };
+        let lost_access = Box::pin(self.session.ended(self.admitted));
 
         match rt::either(rt::either(closed, lost_access), rt::either(went_down, vanished)).await {
             rt::Either::Left(rt::Either::Left(reason) | rt::Either::Right(reason))

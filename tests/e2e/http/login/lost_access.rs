@@ -215,3 +215,45 @@ fn a_new_deny_ends_an_event_stream_and_a_websocket_that_an_upgrade_has_moved() {
     stream.read_to_string(&mut rest).unwrap();
     assert_eq!(rest.trim(), "", "the stream must not look complete");
 }
+
+#[test]
+fn a_websocket_is_judged_with_the_headers_of_its_request() {
+    let origin = Origin::start("terminal");
+    let config = |name: &str, rule: &str| {
+        let keys = format!("name = '{name}'\npool = 'app'\norder = 1\n{rule}");
+        let config = Config::http().target(&origin).route("header.x-key = '1'", keys);
+        config.route("path = '/**'", format!("name = '{name}-rest'\nrespond.status = 403"))
+    };
+    let proxy = start_node(&config("a", ""));
+    let mut socket = Browser::new(proxy.web()).open_websocket_with("x-key: 1\r\n");
+
+    proxy.reload(config("b", ""));
+    std::thread::sleep(Duration::from_millis(500));
+    assert!(socket.echoes());
+    proxy.reload(config("c", "deny = ['127.0.0.0/8']"));
+    socket.wait_for_close();
+}
+
+#[test]
+fn a_websocket_stays_subject_to_the_route_that_has_handed_it_over() {
+    let origin = Origin::start("terminal");
+    let folder = TempDir::new();
+    let config = |name: &str, users: &[&str]| {
+        let hashes = users.iter().map(|name| format!("basic_auth.hashes.{name} = '{HASH}'\n"));
+        let keys = format!(
+            "name = '{name}'\nfiles.root = {:?}\nnext_route.404 = 'app'\n{}",
+            folder.path(),
+            hashes.collect::<String>()
+        );
+        let config = Config::http().target(&origin).route("path = '/**'", keys);
+        config.route("handed_over = true", "name = 'app'\npool = 'app'")
+    };
+    let proxy = start_node(&config("a", &["anna", "ben"]));
+    let browser = Browser::new(proxy.web());
+    let [mut anna, mut ben] =
+        ["anna", "ben"].map(|name| browser.open_websocket_with(&basic(name, "secret")));
+
+    proxy.reload(config("b", &["anna"]));
+    ben.wait_for_close();
+    assert!(anna.echoes());
+}

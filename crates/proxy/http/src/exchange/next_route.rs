@@ -14,7 +14,7 @@ use super::{ConnectionNext, Exchange};
 use crate::body::transfer::Transfer;
 use crate::fetch::FetchOutput;
 use crate::filters::observed::move_observers;
-use crate::filters::{EarlierRoutes, KeptRequest, Phase, Stop};
+use crate::filters::{EarlierGuard, EarlierRoutes, KeptRequest, Phase, Stop};
 use crate::message::handed_over_headers::{Heads, keep_earlier_work};
 use crate::message::request::Request;
 use crate::sources::pool::PoolSource;
@@ -102,6 +102,7 @@ impl Exchange<'_> {
         kept: Box<KeptRequest>,
         first: Outcome,
     ) -> ConnectionNext {
+        let guard = EarlierGuard::of(self.request.watched(self.view));
         let state = self.take_filter_state();
         let earlier = EarlierRoutes::leave(state, kept.hand_over, self.shared);
 
@@ -123,6 +124,9 @@ impl Exchange<'_> {
 
         drop(kept);
         earlier.enter(&mut next.filter_state, self.view, self.shared);
+        if let Some(guard) = guard {
+            guard.keep(&mut next.filter_state, &self.shared.state);
+        }
         move_body(
             self.request,
             &mut next,

@@ -48,7 +48,7 @@ impl Exchange<'_> {
             drain: self.drain,
             is_stream: self.client.is_stream(),
             client_socket: self.client.socket(),
-            session: Some(SessionWatch::new(self.request.watched(self.view), self.admitted)),
+            session: SessionWatch::new(self.request.watched(self.view), self.admitted),
         };
         let describe = || {
             let mut record = HandoverRecord::default();

@@ -1,6 +1,7 @@
-//! Keeps the URL of a WebSocket or an event stream, so that its route can be found again after a change.
+//! Keeps the request of a WebSocket or an event stream, so that its route can be found again after a change.
 
 use std::net::IpAddr;
+use std::rc::Rc;
 
 use evenkeel_http1::{
     FieldKind, HeadLimits, HeaderScratch, ParseProgress, ParseStatus, RequestHead, parse_request,
@@ -13,9 +14,9 @@ use super::route_input::RouteInput;
 use super::route_lookup::find_route;
 use super::target::RequestTarget;
 
-/// The head of such a request, without the headers that differ between clients.
+/// The head of such a request, with the fields that routes can see.
 #[derive(Debug, Clone)]
-pub(crate) struct LastingRequest(pub(crate) Box<[u8]>);
+pub(crate) struct LastingRequest(pub(crate) Rc<[u8]>);
 
 impl LastingRequest {
     /// `None` unless the request asks for an upgrade or an event stream.
@@ -29,10 +30,8 @@ impl LastingRequest {
     fn copy(request: &RequestHead<'_>) -> Self {
         let RequestHead { method_text, target, host, .. } = request;
         let mut head = format!("{method_text} {target} HTTP/1.1\r\nhost: {host}\r\n").into_bytes();
-        if let Some(protocol) = request.upgrade {
-            head.extend_from_slice(b"connection: upgrade\r\nupgrade: ");
-            head.extend_from_slice(protocol);
-            head.extend_from_slice(b"\r\n");
+        for field in request.fields.iter().filter(|field| field.kind != FieldKind::Host) {
+            head.extend([field.name, b": ", field.value, b"\r\n"].concat());
         }
         head.extend_from_slice(b"\r\n");
         Self(head.into())
@@ -41,7 +40,8 @@ impl LastingRequest {
     /// The route that `view` has for it. `None` if the listener cannot read its URL.
     pub(crate) fn route(&self, view: &ListenerView, client: Option<IpAddr>) -> Option<RouteMatch> {
         let length = self.0.len();
-        let limits = HeadLimits { head_bytes: length, headers: 3, target_bytes: length };
+        let headers = self.0.split(|byte| *byte == b'\n').count();
+        let limits = HeadLimits { head_bytes: length, headers, target_bytes: length };
         let (mut progress, mut scratch) = (ParseProgress::default(), HeaderScratch::new());
         let parsed = parse_request(&self.0, &limits, &mut progress, &mut scratch).ok()?;
         let ParseStatus::Complete(request) = &parsed else { return None };

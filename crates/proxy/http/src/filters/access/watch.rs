@@ -26,6 +26,7 @@ use crate::filters::FilterState;
 use crate::message::event_stream::is_stream_type;
 use crate::message::lasting_request::LastingRequest;
 use crate::message::request_context::{RequestClient, RouteMatch};
+use crate::type_map::WorkerState;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
@@ -61,6 +62,10 @@ pub(crate) struct ResponseWatch<'a> {
     ended: Option<Pin<Box<dyn Future<Output = Reason> + 'a>>>,
 }
 
+/// The credentials with which a route has admitted a request, before it has handed the request over.
+pub(crate) struct EarlierGuard(Guard);
+
+#[derive(Clone)]
 enum Guard {
     Login(Proof),
     BasicAuth { user: String, hash: String },
@@ -77,11 +82,11 @@ struct RenewedSession {
 
 impl SessionWatch {
     pub(crate) fn new(request: WatchedRequest<'_>, admitted: &AdmittedConnection) -> Self {
-        let WatchedRequest { view, route_match, client, state, lasting } = request;
+        let WatchedRequest { view, route_match, client, lasting, .. } = request;
         let client = client.addr(admitted.live.client).ip();
         Self {
-            route: AdmittedRoute::new(view, route_match, lasting.cloned(), client),
-            guard: route_match.route(view).and_then(|route| Guard::of(route, state)),
+            route: AdmittedRoute::new(view, route_match, lasting, client),
+            guard: Guard::of(request),
         }
     }
 
@@ -92,8 +97,8 @@ impl SessionWatch {
     }
 
     /// The reverse of [`describe`](Self::describe).
-    pub(crate) fn resume(record: &HandoverRecord) -> Option<Self> {
-        Some(Self { route: AdmittedRoute::resume(record)?, guard: Guard::resume(record) })
+    pub(crate) fn resume(record: &HandoverRecord) -> Self {
+        Self { route: AdmittedRoute::resume(record), guard: Guard::resume(record) }
     }
 
     /// Waits until the client has lost access.
@@ -139,7 +144,7 @@ impl SessionWatch {
             return Some(Reason::AddressDenied);
         }
         let current = self.route.current(&view);
-        if let Some(reason) = current.and_then(|current| self.route.rejection(&view, current)) {
+        if let Some(reason) = current.iter().find_map(|route| self.route.rejection(&view, route)) {
             return Some(reason);
         }
         if !is_new {
@@ -147,18 +152,23 @@ impl SessionWatch {
         }
 
         // If the route is unknown, a change may have given it another label.
-        let routes: Vec<&Route> = match current {
-            Some(current) => current.route(&view).into_iter().collect(),
-            None => all_routes(&config).collect(),
+        let is_known = !current.is_empty();
+        let routes: Vec<&Route> = if is_known {
+            current.iter().filter_map(|route| route.route_match.route(&view)).collect()
+        } else {
+            all_routes(&config).collect()
         };
         match self.guard.as_ref()? {
             Guard::BasicAuth { user, hash } => {
                 has_lost_password(&routes, user, hash).then_some(Reason::CredentialsRefused)
             }
             Guard::Login(proof) => {
-                let logins = routes.iter().filter_map(|route| match current {
-                    Some(_) => route.policies.access_control.login.as_ref(),
-                    None => route.login_at(&proof.login, &proof.host),
+                let logins = routes.iter().filter_map(|route| {
+                    if is_known {
+                        route.policies.access_control.login.as_ref()
+                    } else {
+                        route.login_at(&proof.login, &proof.host)
+                    }
                 });
                 let is_admitted = renewed.reopen(proof, &logins.collect::<Vec<_>>(), worker);
                 (!is_admitted).then_some(Reason::LoginRequired)
@@ -167,15 +177,30 @@ impl SessionWatch {
     }
 }
 
+impl EarlierGuard {
+    /// `None` unless the request is a WebSocket or an event stream, and has a user.
+    pub(crate) fn of(request: WatchedRequest<'_>) -> Option<Self> {
+        request.lasting?;
+        Guard::of(request).map(Self)
+    }
+
+    /// Adds it to the state of the next route.
+    pub(crate) fn keep(self, state: &mut FilterState, worker: &WorkerState) {
+        state.insert(worker, self);
+    }
+}
+
 impl Guard {
     /// `None` unless a login or `basic_auth` has admitted the request.
-    fn of(route: &Route, state: &FilterState) -> Option<Self> {
+    fn of(WatchedRequest { view, route_match, state, .. }: WatchedRequest<'_>) -> Option<Self> {
         if let Some(proof) = admitted_proof(state) {
             return Some(Self::Login(proof.clone()));
         }
 
-        let user = verified_user(state)?;
-        let users = &route.policies.access_control.basic_auth.as_ref()?.users;
+        let Some(user) = verified_user(state) else {
+            return state.get::<EarlierGuard>().map(|earlier| earlier.0.clone());
+        };
+        let users = &route_match.route(view)?.policies.access_control.basic_auth.as_ref()?.users;
         Some(Self::BasicAuth { user: user.to_owned(), hash: users.hash_of(user)?.to_owned() })
     }
 

@@ -1,135 +1,145 @@
-//! Follows the route of a WebSocket or a streamed response through changes of the configuration.
+//! Follows the routes of a WebSocket or a streamed response through changes of the configuration.
 //!
-//! Most headers of the request are gone, so a lookup may not find the route that it has taken. It therefore
-//! stays on that route until a lookup gives another result than at its start.
+//! The request is looked up again after each change. If it has ended on another route than a lookup finds, as
+//! with `next_route`, that route is followed too, by its label. The request is rejected once one of these
+//! routes has a restriction that it did not have at the start.
 
 use std::net::IpAddr;
 
-use evenkeel_config::Route;
 use evenkeel_state::{ListenerView, RouteAction};
 use evenkeel_types::{HandoverRecord, Reason};
 
 use crate::message::lasting_request::LastingRequest;
 use crate::message::request_context::RouteMatch;
 
-const ROUTE: &str = "session.route";
 const REQUEST: &str = "session.request";
-const FOUND: &str = "session.found";
 const CLIENT: &str = "session.client";
-const GUARDS: &str = "session.guards";
+const FIRST_RESTRICTIONS: &str = "session.first_restrictions";
+const ROUTE: &str = "session.route";
+const RESTRICTIONS: &str = "session.restrictions";
 
-/// A request, with the route that has admitted it.
+/// A request, with the routes that have admitted it.
 pub(super) struct AdmittedRoute {
-    /// Empty for the listener's own pool.
-    label: String,
-    request: Option<LastingRequest>,
-    /// The label that a lookup of `request` gave at the start.
-    first_found: String,
     client: Option<IpAddr>,
-    passed: Guards,
+    /// The request, and the restrictions of the route that a lookup found.
+    first: Option<(LastingRequest, Restrictions)>,
+    /// The label and the restrictions of its last route, unless that is the first. The label of the
+    /// listener's own pool is empty.
+    last: Option<(String, Restrictions)>,
 }
 
-/// A set of the ways in which a route restricts its clients, other than by their addresses.
+/// A route that the request would take now, with the restrictions that it has passed there.
+pub(super) struct CurrentRoute {
+    pub(super) route_match: RouteMatch,
+    passed: Restrictions,
+}
+
+/// A set of the ways in which a route restricts a client.
 #[derive(Clone, Copy)]
-struct Guards(u8);
+struct Restrictions(u8);
 
 impl AdmittedRoute {
     pub(super) fn new(
         view: &ListenerView,
         taken: RouteMatch,
-        request: Option<LastingRequest>,
+        request: Option<&LastingRequest>,
         client: Option<IpAddr>,
     ) -> Self {
-        let found = request.as_ref().and_then(|request| request.route(view, client));
+        let found = request.and_then(|request| request.route(view, client));
+        let restrictions = |route_match| Restrictions::of(view, route_match, client);
+        let label = taken.route(view).map_or("", |route| &route.label);
         Self {
-            label: label_of(view, taken).to_owned(),
-            first_found: found.map_or("", |found| label_of(view, found)).to_owned(),
-            request,
             client,
-            passed: Guards::of(view, taken),
+            first: request.cloned().zip(found.map(restrictions)),
+            last: (found != Some(taken)).then(|| (label.to_owned(), restrictions(taken))),
         }
     }
 
     /// Adds the fields for the new process of an upgrade.
     pub(super) fn describe(&self, record: &mut HandoverRecord) {
-        record.set(ROUTE, &self.label);
-        record.set_bytes(REQUEST, self.request.as_ref().map(|request| &*request.0));
-        record.set(FOUND, &self.first_found);
         record.set_optional(CLIENT, self.client);
-        record.set(GUARDS, self.passed.0);
+        if let Some((request, restrictions)) = &self.first {
+            record.set_bytes(REQUEST, Some(&*request.0));
+            record.set(FIRST_RESTRICTIONS, restrictions.0);
+        }
+        if let Some((label, restrictions)) = &self.last {
+            record.set(ROUTE, label);
+            record.set(RESTRICTIONS, restrictions.0);
+        }
     }
 
     /// The reverse of [`describe`](Self::describe).
-    pub(super) fn resume(record: &HandoverRecord) -> Option<Self> {
-        Some(Self {
-            label: record.get(ROUTE)?,
-            request: record.bytes(REQUEST).map(|head| LastingRequest(head.into())),
-            first_found: record.get(FOUND)?,
+    pub(super) fn resume(record: &HandoverRecord) -> Self {
+        let request = record.bytes(REQUEST).map(|head| LastingRequest(head.into()));
+        Self {
             client: record.get(CLIENT),
-            passed: Guards(record.get(GUARDS)?),
-        })
+            first: request.zip(record.get(FIRST_RESTRICTIONS).map(Restrictions)),
+            last: record.get(ROUTE).zip(record.get(RESTRICTIONS).map(Restrictions)),
+        }
     }
 
-    /// The route that the request would take now. `None` if that is unknown, or if there is none.
-    pub(super) fn current(&self, view: &ListenerView) -> Option<RouteMatch> {
-        let found = self.request.as_ref().and_then(|request| request.route(view, self.client));
-        if let Some(found @ (RouteMatch::Route(_) | RouteMatch::Default)) = found
-            && label_of(view, found) != self.first_found
+    /// Those of its routes that can be found in `view`.
+    pub(super) fn current(&self, view: &ListenerView) -> Vec<CurrentRoute> {
+        let mut routes = Vec::new();
+        if let Some((request, passed)) = &self.first
+            && let Some(route_match) = request.route(view, self.client)
+            && route_match.plan(view).is_ok()
         {
-            return Some(found);
+            routes.push(CurrentRoute { route_match, passed: *passed });
         }
-
-        if self.label.is_empty() {
-            return view.default.is_some().then_some(RouteMatch::Default);
+        if let Some((label, passed)) = &self.last
+            && let Some(route_match) = by_label(view, label)
+        {
+            routes.push(CurrentRoute { route_match, passed: *passed });
         }
-        let routes = view.config.routes();
-        routes.iter().position(|route| *route.label == *self.label).map(RouteMatch::Route)
+        routes
     }
 
-    /// Why `current` would reject the request, whatever credentials it had.
-    pub(super) fn rejection(&self, view: &ListenerView, current: RouteMatch) -> Option<Reason> {
-        let access = current.route(view).map(|route| &route.policies.access_control.access);
-        if access.is_some_and(|access| access.surely_rejects(self.client)) {
-            return Some(Reason::AddressDenied);
-        }
-
-        match Guards::of(view, current).0 & !self.passed.0 {
+    /// Why this route would reject the request, whatever credentials it had.
+    pub(super) fn rejection(&self, view: &ListenerView, route: &CurrentRoute) -> Option<Reason> {
+        match Restrictions::of(view, route.route_match, self.client).0 & !route.passed.0 {
             0 => None,
-            added if added & Guards::CLOSED != 0 => Some(Reason::NoRoute),
+            added if added & Restrictions::DENIED != 0 => Some(Reason::AddressDenied),
+            added if added & Restrictions::CLOSED != 0 => Some(Reason::NoRoute),
             _ => Some(Reason::LoginRequired),
         }
     }
 }
 
-impl Guards {
+impl Restrictions {
     const BASIC_AUTH: u8 = 1;
     const LOGIN: u8 = 1 << 1;
     const TOKEN: u8 = 1 << 2;
     const FORWARD_AUTH: u8 = 1 << 3;
     /// The route serves no client.
     const CLOSED: u8 = 1 << 4;
+    /// The route rejects the client's address.
+    const DENIED: u8 = 1 << 5;
 
-    fn of(view: &ListenerView, route_match: RouteMatch) -> Self {
+    fn of(view: &ListenerView, route_match: RouteMatch, client: Option<IpAddr>) -> Self {
         let policies = route_match.route(view).map(|route| &route.policies);
+        let guards = policies.map(|own| &own.access_control);
         let listener_jwt = view.config.jwt();
-        let jwt = policies.map_or(listener_jwt, |own| own.access_control.tokens(listener_jwt));
+        let jwt = guards.map_or(listener_jwt, |own| own.tokens(listener_jwt));
+        let has_forward_auth = policies.is_some_and(|own| own.subrequests.forward_auth.is_some());
         let action = route_match.plan(view).map(|plan| &plan.action);
         let is_rejection = matches!(action, Ok(RouteAction::Respond { status: 400..500, .. }));
 
-        let guards = [
-            (Self::BASIC_AUTH, policies.is_some_and(|own| own.access_control.basic_auth.is_some())),
-            (Self::LOGIN, policies.is_some_and(|own| own.access_control.login.is_some())),
+        let all = [
+            (Self::BASIC_AUTH, guards.is_some_and(|own| own.basic_auth.is_some())),
+            (Self::LOGIN, guards.is_some_and(|own| own.login.is_some())),
             (Self::TOKEN, jwt.is_some_and(|jwt| !jwt.is_optional)),
-            (
-                Self::FORWARD_AUTH,
-                policies.is_some_and(|own| own.subrequests.forward_auth.is_some()),
-            ),
+            (Self::FORWARD_AUTH, has_forward_auth),
             (Self::CLOSED, is_rejection || policies.is_some_and(|own| own.internal)),
+            (Self::DENIED, guards.is_some_and(|own| own.access.surely_rejects(client))),
         ];
-        Self(guards.into_iter().filter(|(_, is_set)| *is_set).map(|(bit, _)| bit).sum())
+        Self(all.into_iter().filter(|(_, is_set)| *is_set).map(|(bit, _)| bit).sum())
     }
 }
 
-fn label_of(view: &ListenerView, route_match: RouteMatch) -> &str {
-    route_match.route(view).map_or("", |route: &Route| &route.label)
+fn by_label(view: &ListenerView, label: &str) -> Option<RouteMatch> {
+    if label.is_empty() {
+        return view.default.is_some().then_some(RouteMatch::Default);
+    }
+    view.config.routes().iter().position(|route| *route.label == *label).map(RouteMatch::Route)
 }
