@@ -27,6 +27,11 @@ impl FileState {
         Arc::clone(&self.saved)
     }
 
+    /// The configuration of the file, if a rollback has withdrawn it.
+    pub(crate) fn withdrawn(&self) -> Option<Arc<Config>> {
+        self.is_withdrawn.then(|| self.saved())
+    }
+
     /// A reload was rejected with these problems.
     pub(crate) fn reject(&mut self, problems: &[String]) {
         let first = problems.first().and_then(|problem| problem.lines().next()).unwrap_or_default();

@@ -46,7 +46,8 @@ async fn start(balancer: &Arc<Balancer>) -> Option<Task> {
     let path = balancer.file.clone()?;
     let files = FileWatcher::new("the configuration");
     let mut watch = ConfigWatcher { path: path.clone(), files, contents: Vec::new() };
-    let in_force = balancer.registry.snapshot().running_config();
+    let withdrawn = balancer.file_state().withdrawn();
+    let in_force = withdrawn.unwrap_or_else(|| balancer.registry.snapshot().running_config());
     let scanned = run_when_possible(move || {
         watch.refresh();
         (watch, has_changed(&path, &in_force))

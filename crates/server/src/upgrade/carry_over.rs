@@ -19,10 +19,7 @@ use crate::upgrade::preserved::PreservedState;
 pub(crate) async fn collect(balancer: &Balancer) -> io::Result<PreservedState> {
     let registry = Arc::clone(&balancer.registry);
     let revisions = balancer.revisions().printed();
-    let withdrawn = {
-        let file = balancer.file_state();
-        file.is_withdrawn.then(|| file.saved())
-    };
+    let withdrawn = balancer.file_state().withdrawn();
     let collected = spawn_blocking(move || {
         let config = registry.snapshot().running_config();
         PreservedState {

@@ -317,6 +317,22 @@ fn a_rollback_outlasts_restarts_until_the_file_is_reloaded_or_changed() {
 }
 
 #[test]
+fn a_watched_file_stays_withdrawn_after_a_restart_until_it_changes() {
+    let watched = |number| numbered(number).top_level("watch = true");
+    let home = TempDir::new();
+    let mut service = Service::start(&watched(0), home.path());
+    write_config(&service.dir, &watched(1));
+    wait_until("the reload", WAIT_TIMEOUT, || service.number() == 1);
+    run_cli_on(&service.proxy, &["rollback"]).expect_success();
+
+    service.restart(signal::SIGKILL);
+    std::thread::sleep(std::time::Duration::from_millis(500));
+    assert_eq!(service.number(), 0);
+    write_config(&service.dir, &watched(2));
+    wait_until("the next reload", WAIT_TIMEOUT, || service.number() == 2);
+}
+
+#[test]
 fn a_restart_reverts_a_reload_unless_it_was_confirmed() {
     let home = TempDir::new();
     let mut service = Service::start(&numbered(0), home.path());
