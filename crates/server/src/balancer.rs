@@ -296,6 +296,7 @@ impl Balancer {
             OpenedLogs::of(&effective_config(&self.registry.snapshot().config, &config)).await;
         let prepared = self.prepare(&config).await;
         debug!("reload: opening new sockets");
+        let is_edit = matches!(source, ConfigSource::Edit);
         let publish = || {
             let before = Arc::clone(&self.registry.snapshot().base);
             let is_file = matches!(source, ConfigSource::File);
@@ -327,7 +328,10 @@ impl Balancer {
         if is_recorded {
             self.print_revisions(before);
         }
-        self.store_rollback().await;
+        // An edit outlasts a restart only if it is saved.
+        if !is_edit {
+            self.store_rollback().await;
+        }
         Ok(changes)
     }
 

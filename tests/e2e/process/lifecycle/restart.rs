@@ -296,8 +296,11 @@ fn a_rollback_outlasts_restarts_until_the_file_is_reloaded_or_changed() {
     let mut service = Service::start(&numbered(0), home.path());
     service.load(1, &["reload"]);
     run_cli_on(&service.proxy, &["rollback"]).expect_success();
+    let unsaved = ["route", "add", "web", "gone", "when.path=/gone", "respond.status=410"];
+    run_cli_on(&service.proxy, &unsaved).expect_success();
     service.restart(signal::SIGKILL);
     assert_eq!(service.number(), 0);
+    assert_ne!(Client::connect(service.proxy.web()).get("/gone").status, 410);
     assert!(service.proxy.wait_stderr("stays withdrawn", WAIT_TIMEOUT).is_some());
 
     service.upgrade();

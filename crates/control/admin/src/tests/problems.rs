@@ -148,7 +148,7 @@ fn problems_are_ranked_and_unused_pools_may_be_empty() {
             "warning reload-rejected: The last reload was rejected, and changed nothing: e.toml:1:1: bad.",
             "warning targets-down: 2 of 2 targets of pool old do not work.",
             "warning discovery-failing: The targets of pool app may be out of date: no response.",
-            "notice unsaved-changes: The configuration has unsaved changes, which a reload or restart undoes.",
+            "notice unsaved-changes: The configuration has unsaved changes, which a reload undoes.",
         ]
     );
     let overview: Overview = test_api.read("/api/v1/overview");

@@ -603,7 +603,7 @@ impl Problems {
             self.add(Warning, ProblemKind::ReloadRejected, None, &message);
         }
         if status.has_unsaved_changes {
-            let message = "The configuration has unsaved changes, which a reload or restart undoes";
+            let message = "The configuration has unsaved changes, which a reload undoes";
             self.add(Notice, ProblemKind::UnsavedChanges, None, message);
         }
     }
