@@ -53,7 +53,6 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
             ReloadError::from(error)
         ));
     }
-    let withdrawn = continue_rollback(&mut config, &mut options);
     let release_memory = options.release_memory;
     let file = options.file.clone();
     let place = Config {
@@ -61,7 +60,7 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
         privileges: config.privileges.clone(),
         ..Config::default()
     };
-    let running = Server::launch(config, options, withdrawn).inspect_err(report)?;
+    let running = start_with_rollback(config, options).inspect_err(report)?;
     if let Some(release) = release_memory {
         // This thread has read the configuration, and only waits from now on.
         release();
@@ -75,27 +74,27 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
     Ok(outcome)
 }
 
-/// Replaces a configuration that an earlier process has rolled back, and returns it. This must follow the
-/// change of user, because that user can write the stored rollback.
-fn continue_rollback(config: &mut Config, options: &mut Options) -> Option<Arc<Config>> {
-    let file = options.file.as_deref()?;
-    let path = stored_rollback::location(config, file)?;
+/// Starts with the configuration that an earlier process has rolled back to, or else with that of the file.
+/// This must follow the change of user, because that user can write the stored rollback.
+fn start_with_rollback(config: Config, mut options: Options) -> Result<ServerHandle, StartError> {
     let is_handed_over = early::peek(|old| old.preserved.withdrawn.is_some()).unwrap_or(false);
-    if is_handed_over || !path.is_file() {
-        return None;
-    }
+    let file = options.file.clone().filter(|_| !is_handed_over);
+    let path = file.as_deref().and_then(|file| stored_rollback::location(&config, file));
+    let (Some(file), Some(path)) = (file, path.filter(|path| path.is_file())) else {
+        return Server::start_with(config, options);
+    };
 
     let loaded = Arc::new(config.clone());
-    match stored_rollback::restore(&path, &loaded, file) {
-        Ok(restored) => {
-            *config = restored?;
-            Some(loaded)
-        }
-        Err(error) => {
-            options.hints.push(format!("the rollback in {} is ignored: {error}", path.display()));
-            None
-        }
-    }
+    let cause = match stored_rollback::restore(&path, &loaded, &file) {
+        Ok(None) => return Server::start_with(config, options),
+        Ok(Some(restored)) => match Server::launch(restored, options.clone(), Some(loaded)) {
+            Ok(running) => return Ok(running),
+            Err(error) => error.to_string(),
+        },
+        Err(error) => error.to_string(),
+    };
+    options.hints.push(format!("the rollback in {} is ignored: {cause}", path.display()));
+    Server::start_with(config, options)
 }
 
 /// Starts balancers. Several in one process are independent of each other.

@@ -350,6 +350,21 @@ fn a_restart_reverts_a_reload_unless_it_was_confirmed() {
 }
 
 #[test]
+fn the_file_is_used_if_the_earlier_configuration_cannot_start() {
+    let home = TempDir::new();
+    let logs = TempDir::new();
+    let logged =
+        numbered(0).append(format!("[access_log]\npath = {:?}", logs.path().join("access.log")));
+    let mut service = Service::start(&logged, home.path());
+    service.load(1, &["reload", "--confirm", "1h"]);
+
+    drop(logs);
+    service.restart(signal::SIGKILL);
+    assert_eq!(service.number(), 1);
+    assert!(service.proxy.wait_stderr("is ignored: cannot open", WAIT_TIMEOUT).is_some());
+}
+
+#[test]
 fn a_stored_rollback_of_another_user_is_ignored() {
     let home = TempDir::new();
     let mut service = Service::start(&numbered(0), home.path());
