@@ -25,13 +25,18 @@ struct Files;
 
 impl Source for Files {
     fn files(&self, pattern: &str) -> Result<Vec<(String, String)>, Box<dyn std::error::Error>> {
+        if pattern == "/etc/*.conf" {
+            return Ok([self.files("/etc/denied.conf")?, self.files("/etc/port.conf")?].concat());
+        }
         let text = match pattern {
             "compose.yaml" => "services: { proxy: { image: traefik } }",
             "itself" => "include itself;",
             "plain.list" => "# default\na.pem [alpn h2,http/1.1]\nb.pem [] b.test",
             "mutual.list" => "a.pem [alpn h2 verify required ca-file ca.pem] a.test",
             "/etc/bad.lst" | "/srv/bad.lst" | "/etc/good.lst" => "# none\n192.0.2.1",
-            "/etc/denied.conf" => "deny 192.0.2.1;",
+            "/etc/denied.conf" | "blocked/*" => "deny 192.0.2.1;",
+            "/etc/nested.conf" => "include blocked/*;",
+            "/etc/all.lst" => "::/0",
             "/etc/port.conf" => "add_header x-port $server_port;",
             "/srv/50x.html" => "<p>Sorry</p>",
             "robots.http" => "HTTP/1.0 200 OK\r\nContent-Type: text/plain\r\n\r\nDisallow: /",

@@ -72,11 +72,13 @@ struct Parser<'t> {
     line: usize,
     /// Whether a line may stay in its included file.
     may_stay: fn(&Line) -> bool,
+    /// The text has a path that depends on the folder of the main file.
+    has_relative_path: bool,
 }
 
 impl<'t> Parser<'t> {
     fn new(name: &'t str, text: &'t str, may_stay: fn(&Line) -> bool) -> Self {
-        Self { name, chars: text.chars().peekable(), line: 1, may_stay }
+        Self { name, chars: text.chars().peekable(), line: 1, may_stay, has_relative_path: false }
     }
 
     fn block(
@@ -117,6 +119,8 @@ impl<'t> Parser<'t> {
                 }
             };
             let line = Statement::new(&location, &std::mem::take(&mut words), block);
+            let names_file = line.is("include") || line.is(WITH_PATH);
+            self.has_relative_path |= names_file && !line.word(1).starts_with('/');
             if line.is("include") {
                 lines.extend(self.include(line, reader, depth)?);
             } else if line.is("root, alias") && !line.word(1).starts_with(['/', '$']) {
@@ -140,24 +144,36 @@ impl<'t> Parser<'t> {
         reader: &mut IncludeReader<'_>,
         depth: usize,
     ) -> Result<Vec<Line>, Error> {
-        let files = reader.include(&line.location, &include_path(reader, line.word(1)), depth)?;
+        let pattern = include_path(reader, line.word(1));
+        let files = reader.include(&line.location, &pattern, depth)?;
         if files.is_empty() {
             // The line stays for a note: the files may be on another machine.
             return Ok(vec![line]);
         }
 
+        let source = reader.source;
+        let include =
+            |path: &str| Statement::new(&line.location, &["include", &source.absolute(path)], None);
         let mut lines = Vec::new();
+        let mut may_all_stay = true;
         for (name, text) in files {
-            let content =
-                Parser::new(&name, &text, self.may_stay).block(reader, depth + 1, false)?;
-            if (self.may_stay)(&line) && flattened(&content).into_iter().all(self.may_stay) {
-                let path = reader.source.absolute(&name);
-                lines.push(Statement::new(&line.location, &["include", &path], None));
+            let mut parser = Parser::new(&name, &text, self.may_stay);
+            let content = parser.block(reader, depth + 1, false)?;
+            let is_unchanged =
+                !parser.has_relative_path && flattened(&content).into_iter().all(self.may_stay);
+
+            if (self.may_stay)(&line) && is_unchanged {
+                // As a pattern, it lets nginx start after the file has been removed.
+                let optional = name.rsplit_once('.').map(|(stem, end)| format!("{stem}[.]{end}"));
+                lines.push(include(&optional.unwrap_or(name)));
             } else {
+                may_all_stay = false;
                 lines.extend(content);
             }
         }
-        Ok(lines)
+
+        // The pattern also matches the files that are added later.
+        Ok(if may_all_stay { vec![include(&pattern)] } else { lines })
     }
 
     fn next_if(&mut self, fits: impl FnOnce(&char) -> bool) -> Option<char> {

@@ -427,3 +427,12 @@ fn the_copy_includes_the_files_that_need_no_change() {
         "{copy}"
     );
 }
+
+#[test]
+fn the_copy_keeps_a_pattern_unless_one_of_its_files_needs_a_change() {
+    let copy = nginx("", "odd; include /etc/nested.conf;").copy.unwrap();
+    assert!(copy.contains("include blocked/*;") && !copy.contains("nested"), "{copy}");
+
+    let copy = nginx("", "odd; include /etc/*.conf;").copy.unwrap();
+    assert!(copy.contains("include /etc/denied[.]conf;") && copy.contains("x-port"), "{copy}");
+}
