@@ -1,7 +1,10 @@
 //! ACLs, and the conditions that are made of them.
 
 use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
+
+use ipnet::{IpNet, Ipv4Net};
 
 use super::address_files::ListUse;
 use super::syntax::note_copied;
@@ -238,6 +241,11 @@ impl Condition {
     }
 }
 
+/// HAProxy compares an IPv4 client with IPv6 networks as `::ffff:a.b.c.d`.
+fn has_mapped_ipv4(network: &IpNet) -> bool {
+    network.contains(&IpAddr::from(Ipv4Addr::UNSPECIFIED.to_ipv6_mapped()))
+}
+
 /// The users of an ACL that only tests a password.
 fn password_of(acl: &Acl) -> Option<&Admitted> {
     let [(test, line)] = &acl[..] else { return None };
@@ -275,7 +283,9 @@ impl AclTest {
     /// Marks a test of addresses that has its values from the file of `line`.
     fn with_file_of(self, line: &Line) -> Self {
         match (line.address_file.get(), &self) {
-            (Some(file), Self::Request(Layer::Address, _)) => {
+            (Some(file), Self::Request(Layer::Address, sets))
+                if !sets.iter().flat_map(|set| &set.from).any(has_mapped_ipv4) =>
+            {
                 Self::InFile(Rc::clone(file), Box::new(self))
             }
             _ => self,
@@ -419,12 +429,14 @@ fn test(
         ("req.ssl_hello_type" | "req_ssl_hello_type", None, ["1"] | ["eq", "1"]) => {
             AclTest::IsHello
         }
-        ("src", None | Some("ip"), _) => AclTest::Request(
-            Layer::Address,
-            RequestSet::networks(
-                &values.iter().map(|word| network(word)).collect::<Option<Vec<_>>>()?,
-            ),
-        ),
+        ("src", None | Some("ip"), _) => {
+            let mut networks =
+                values.iter().map(|word| network(word)).collect::<Option<Vec<_>>>()?;
+            if networks.iter().any(has_mapped_ipv4) {
+                networks.push(Ipv4Net::default().into());
+            }
+            AclTest::Request(Layer::Address, RequestSet::networks(&networks))
+        }
         ("method", None | Some("str"), _)
             if ignore_case || !values.concat().contains(char::is_lowercase) =>
         {

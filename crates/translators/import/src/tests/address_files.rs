@@ -60,3 +60,12 @@ fn a_file_is_copied_where_a_list_would_mean_something_else() {
     let found = guards("http-request deny unless { src -f /etc/good.lst }\nhttp-request deny unless { src -f /etc/bad.lst }").concat();
     assert!(found.contains("list:good") && found.contains("192.0.2.1"), "{found}");
 }
+
+#[test]
+fn the_network_of_all_ipv6_addresses_also_has_the_ipv4_clients() {
+    for test in ["src ::/0", "src -f /etc/all.lst"] {
+        let text = around(Haproxy, &format!("http-request deny if {{ {test} }}"));
+        let toml = checked(Haproxy, &text).0.brief_toml;
+        assert!(toml.contains("0.0.0.0/0") && !toml.contains("list:"), "{toml}");
+    }
+}
