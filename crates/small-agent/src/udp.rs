@@ -32,6 +32,10 @@ const MAX_FLOWS: usize = 16_384;
 const DEFAULT_IDLE_TIMEOUT: Duration = Duration::from_mins(10);
 const RESOLVE_INTERVAL: Duration = Duration::from_secs(5);
 const MAX_DATAGRAM_BYTES: usize = 65_535;
+/// A TFTP server that has been silent for this long has given up its transfer.
+const TFTP_RETRY_TIME: Duration = Duration::from_secs(10);
+/// The opcode of a TFTP error.
+const TFTP_ERROR: [u8; 2] = [0, 5];
 
 /// A session's id, and a client in it.
 type FlowKey = (u64, FlowAddrs);
@@ -69,6 +73,8 @@ struct Flow {
     server: SocketAddr,
     /// False until the server has replied to a TFTP request.
     is_connected: Cell<bool>,
+    /// The TFTP request that has begun it, until the client goes on or the server reports an error.
+    request: RefCell<Option<Box<[u8]>>>,
     session: Rc<Session>,
     used_at: Cell<Instant>,
 }
@@ -168,7 +174,7 @@ impl UdpServer {
         for slot in 0..count {
             let addrs = FlowAddrs { client: batch.meta(slot).from, local: batch.meta(slot).to };
             let payload = batch.bytes(slot);
-            let flow = self.flow(session, addrs, server, is_tftp_request(payload));
+            let flow = self.flow(session, addrs, server, payload);
             let sent = flow.and_then(|flow| flow.send(payload));
             if let Err(error) = sent {
                 if error.kind() == ErrorKind::ConnectionRefused {
@@ -197,9 +203,11 @@ impl UdpServer {
         session: &Rc<Session>,
         addrs: FlowAddrs,
         server: SocketAddr,
-        begins_transfer: bool,
+        payload: &[u8],
     ) -> io::Result<Rc<Flow>> {
         let key = (session.id, addrs);
+        let begins_transfer = is_tftp_request(payload)
+            && !self.flows.borrow().get(&key).is_some_and(|(flow, _)| flow.is_repeated(payload));
         if begins_transfer && let Some((_, task)) = self.flows.borrow_mut().remove(&key) {
             task.abort();
         }
@@ -216,6 +224,7 @@ impl UdpServer {
             socket,
             server,
             is_connected: Cell::new(!begins_transfer),
+            request: RefCell::new(begins_transfer.then(|| payload.into())),
             session: Rc::clone(session),
             used_at: Cell::new(Instant::now()),
         });
@@ -284,7 +293,20 @@ impl UdpServer {
 }
 
 impl Flow {
+    /// Whether this is its own TFTP request again, for which the server may still repeat its reply.
+    fn is_repeated(&self, payload: &[u8]) -> bool {
+        self.request.borrow().as_deref() == Some(payload)
+            && self.used_at.get().elapsed() < TFTP_RETRY_TIME
+    }
+
     fn send(&self, payload: &[u8]) -> io::Result<()> {
+        if !self.is_repeated(payload) {
+            self.request.take();
+        } else if self.is_connected.get() {
+            // The port of the transfer would take a request for an error.
+            return Ok(());
+        }
+
         self.used_at.set(Instant::now());
         // tokio's `try_send` would fail until the runtime has polled a new socket.
         let socket = SockRef::from(&self.socket);
@@ -308,6 +330,9 @@ impl Flow {
             }
             SockRef::from(&self.socket).connect(&from.into())?;
             self.is_connected.set(true);
+        }
+        if into[..length].starts_with(&TFTP_ERROR) {
+            self.request.take();
         }
         Ok(Some(length))
     }

@@ -109,6 +109,9 @@ fn a_tftp_transfer_continues_at_the_port_that_replies() {
 
             transfer.send_to(b"\0\x03\0\x01data", agent).unwrap();
             assert_eq!(client.receive(), b"\0\x03\0\x01data");
+            if matches!(program, AgentProgram::Small) {
+                client.send(READ_REQUEST);
+            }
             client.send(b"\0\x04\0\x01");
             assert_eq!(receive(&transfer), (b"\0\x04\0\x01".to_vec(), agent));
         }
