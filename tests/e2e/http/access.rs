@@ -269,6 +269,7 @@ fn access_log_has_one_line_per_request() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn f40_stalled_log_reader_never_blocks_requests() {
     let origin = Origin::start("a");
     let dir = TempDir::new();

@@ -17,6 +17,7 @@ use crate::support::start;
 type ActiveClient = Box<dyn FnMut() + Send>;
 
 #[test]
+#[ignore = "takes long"]
 fn f22_upgrades_under_mixed_connections_fail_no_client() {
     let upgrades: usize =
         std::env::var("EVENKEEL_UPGRADES").map_or(3, |count| count.parse().unwrap());

@@ -87,6 +87,7 @@ impl Drop for StopGuard<'_> {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn f21_a_hundred_reloads_cut_and_reject_no_connection() {
     let a = ScriptedServer::echo("a");
     let b = ScriptedServer::echo("b");

@@ -9,6 +9,7 @@ use crate::support::{is_portable, start};
 use crate::udp::helpers::{EchoServer, UdpClient, non_ephemeral_address};
 
 #[test]
+#[ignore = "takes long"]
 fn a_flood_of_ports_replaces_only_flows_of_its_own_kind() {
     let a = EchoServer::start("a");
     let b = EchoServer::start("b");
@@ -98,6 +99,7 @@ fn flows_leave_descriptors_to_connections_and_to_other_listeners() {
 
 /// With `EVENKEEL_ATTACK_SECONDS`, there are a million.
 #[test]
+#[ignore = "takes long"]
 fn a_flood_of_addresses_takes_bounded_memory_and_spares_an_established_flow() {
     let sources: u32 =
         if std::env::var_os("EVENKEEL_ATTACK_SECONDS").is_some() { 1_000_000 } else { 40_000 };

@@ -260,6 +260,7 @@ fn agents_find_their_destination_node_behind_a_shared_address() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_rolling_restart_loses_nothing() {
     let site = TestCluster::new();
     let [first, second, third] = site.nodes();

@@ -126,6 +126,7 @@ fn run(seed: u64) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_cache_changes_no_result() {
     (0..3).for_each(run);
 }

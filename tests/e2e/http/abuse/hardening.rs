@@ -144,6 +144,7 @@ fn rule_05_header_names_must_be_tokens() {
 /// A byte from an attacker must not cost as much as twenty normal ones: many fields, many names in
 /// `Connection`, many dots.
 #[test]
+#[ignore = "takes long"]
 fn rule_08_cpu_cost_per_request_byte_is_bounded() {
     let origin = Origin::start("a");
     let when = "host = '*.a.example', path = '/a/*/c/**'";

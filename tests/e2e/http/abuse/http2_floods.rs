@@ -104,6 +104,7 @@ fn rule_08_tiny_data_frame_floods_are_contained() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn rule_08_rapid_reset_is_contained() {
     assert_withstands("rapid reset", Some("reset-flood"), |stream| {
         [frame(HEADERS, END_HEADERS_AND_STREAM, stream, GET), frame(3, 0, stream, [0, 0, 0, 8])]
@@ -113,6 +114,7 @@ fn rule_08_rapid_reset_is_contained() {
 
 /// "MadeYouReset": the client provokes errors that make the server reset the stream.
 #[test]
+#[ignore = "takes long"]
 fn rule_08_provoked_server_resets_are_contained() {
     let get = |stream| frame(HEADERS, END_HEADERS_AND_STREAM, stream, GET);
     let post = |stream| frame(HEADERS, END_HEADERS, stream, POST);

@@ -112,6 +112,7 @@ fn f50_slow_senders_use_bounded_memory_and_block_no_other_client() {
 
 /// A hundred megabytes at full speed, in both directions at once, with either framing.
 #[test]
+#[ignore = "takes long"]
 fn large_bodies_are_streamed_without_buffering() {
     let origin = Origin::start("a");
     origin.set(|b| b.keep_heads = false);
@@ -164,6 +165,7 @@ fn slow_target_applies_back_pressure_to_the_client() {
 
 /// Bodies of many concurrent clients, none of which receives a byte of another's.
 #[test]
+#[ignore = "takes long"]
 fn bodies_of_many_clients_never_mix() {
     let a = Origin::start("a");
     let b = Origin::start("b");

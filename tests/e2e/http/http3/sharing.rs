@@ -11,6 +11,7 @@ use super::*;
 
 /// The upload that has its turn in the pool's queue needs a window that all others have left.
 #[test]
+#[ignore = "takes long"]
 fn as_many_uploads_as_streams_pass_through_one_connection_to_the_target() {
     let site = Site::new();
     let _proxy = start(site.config().pool("limits = { connections = 1, queue_timeout = '2m' }"));

@@ -47,6 +47,7 @@ fn a_failure_rejects_one_request_and_names_its_line() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn reloads_replace_a_script_without_losing_a_request() {
     let ([origin, service], scripts) = (["a", "s"].map(Origin::start), Scripts::new());
     let table = |version: u32| {

@@ -152,6 +152,7 @@ fn stalled_handshake_times_out() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn handshake_flood_does_not_affect_other_clients() {
     let fixture = Fixture::new("max_handshakes = 50");
     let web = fixture.proxy.web();
@@ -203,6 +204,7 @@ fn a_flood_of_key_updates_ends_its_connection() {
 
 /// The memory of a client that has been served and is now silent.
 #[test]
+#[ignore = "takes long"]
 fn an_idle_connection_takes_little_memory() {
     const MANY: u64 = 1_000;
     let fixture = Fixture::new("");

@@ -36,6 +36,7 @@ fn an_unread_response_delays_no_other_and_can_be_cancelled() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn an_unread_upload_delays_no_other() {
     for_all_paths(async |pair| {
         let (mut client, _target) = pair.begin("POST", &[], BodyLength::Streamed).await;

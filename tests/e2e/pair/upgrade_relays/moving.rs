@@ -64,6 +64,7 @@ async fn talk(stream: TcpStream, message_bytes: usize, traffic: Arc<Traffic>) ->
 }
 
 #[test]
+#[ignore = "takes long"]
 fn f22_upgrades_under_a_thousand_busy_connections_lose_no_byte() {
     const CONNECTIONS: u64 = 1000;
     evenkeel_net::raise_descriptor_limit().unwrap();

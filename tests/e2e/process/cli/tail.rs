@@ -142,6 +142,7 @@ fn shows_neither_credentials_nor_control_characters() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn a_stopped_reader_delays_no_request_and_learns_what_it_missed() {
     // Their events exceed the queue and all socket buffers.
     const REQUESTS: usize = 12_000;

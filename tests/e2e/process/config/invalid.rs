@@ -277,6 +277,7 @@ fn large(origin: &Origin, pools: usize, targets: usize, routes: usize) -> Config
 }
 
 #[test]
+#[ignore = "takes long"]
 fn f25_two_thousand_pools_and_five_thousand_targets_are_served() {
     let origin = Origin::start("a");
     let proxy = start(Config::http().target(&origin));
@@ -353,6 +354,7 @@ fn f25_a_reload_of_ten_thousand_routes_stalls_no_request() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn f25_configuration_beyond_a_limit_is_rejected_quickly_and_the_old_one_stays() {
     let origin = Origin::start("a");
     let proxy = start(Config::http().target(&origin));

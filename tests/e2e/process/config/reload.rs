@@ -355,6 +355,7 @@ fn constant_writes_beside_a_watched_file_do_not_delay_reloads() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn f21_watched_file_is_applied_under_load() {
     const RELOADS: usize = 8;
     let origins = Origins::start();

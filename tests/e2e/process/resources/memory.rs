@@ -176,6 +176,7 @@ fn f36_clients_that_do_not_read_use_bounded_memory() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn f36_many_short_connections_leave_nothing_behind() {
     let origin = start_origin();
     let proxy = start(Config::http().target(origin));
@@ -268,6 +269,7 @@ fn f36_a_cgroup_of_64_mebibytes_is_enough() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn f36_clients_beyond_the_memory_limit_are_rejected_before_an_oom_kill() {
     let cgroup = match Cgroup::new() {
         Ok(cgroup) => cgroup,

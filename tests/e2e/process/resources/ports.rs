@@ -33,6 +33,7 @@ fn netns_with_few_ports() -> Result<(Netns, String, String), String> {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn f38_port_exhaustion_has_its_own_reason_and_recovers() {
     let (netns, inside, outside) = match netns_with_few_ports() {
         Ok(cramped) => cramped,

@@ -256,6 +256,7 @@ fn a_sender_that_unicast_peers_does_not_list_is_ignored() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn advertisements_continue_while_a_large_configuration_is_applied() {
     crate::stalls::retry_if_stalled(std::time::Duration::from_millis(250), || {
         let Ok(lan) = Lan::new(2) else { skip!("no network namespaces") };

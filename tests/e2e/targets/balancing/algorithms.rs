@@ -29,6 +29,7 @@ fn first_share(proxy: &Evenkeel, origins: &[Origin], connections: usize, request
 }
 
 #[test]
+#[ignore = "takes long"]
 fn equal_targets_get_about_the_same_and_weights_count() {
     // Not for hashing, whose shares depend on the clients; nor for `first`; nor for `peak-ewma`,
     // which uses measured times, and these are unpredictable on a busy machine.

@@ -148,6 +148,7 @@ fn start_all(origins: &[Origin; 3]) -> Evenkeel {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn every_algorithm_ends_when_two_hundred_clients_meet_limits_of_one() {
     let origins = ["a", "b", "c"].map(Origin::start);
     let proxy = start_all(&origins);

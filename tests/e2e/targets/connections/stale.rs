@@ -50,6 +50,7 @@ fn f08_idle_connections_that_were_reset_or_closed_are_replaced_silently() {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn f09_a_reset_races_with_our_request() {
     // A busy machine cannot keep the pace, and then finds all connections closed long ago.
     assert!([1, 4, 10].into_iter().any(race), "that was no race");

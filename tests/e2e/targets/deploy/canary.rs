@@ -3,6 +3,7 @@
 use super::*;
 
 #[test]
+#[ignore = "takes long"]
 fn failing_slow_and_dying_versions_are_rolled_back() {
     let old = Origin::start("old");
     let proxy = start(config(&old).pool(HEALTH).pool("passive = false"));

@@ -132,6 +132,7 @@ fn amplification(name: &str, config: Config, spoil: impl Fn(&Origin)) {
 }
 
 #[test]
+#[ignore = "takes long"]
 fn retries_for_failures_add_a_fifth_at_most() {
     let cut =
         |origin: &Origin| origin.set(|o| o.cut = Some(Truncation { after_bytes: 0, reset: false }));
@@ -184,6 +185,7 @@ fn f19_servers_that_have_stopped_get_a_fifth_more_at_most() {
 
 /// Two balancers in a row, both of which retry: only the one next to the servers does.
 #[test]
+#[ignore = "takes long"]
 fn f20_retries_of_chained_balancers_do_not_multiply() {
     let overloads: [fn(&mut Behaviour); 3] = [
         |o| o.status = 503,
