@@ -18,7 +18,13 @@ pub struct SocketOwner {
 /// this machine, or if the system has no `/proc/net`.
 pub fn tcp_socket_owner(from: SocketAddr, to: SocketAddr) -> Option<SocketOwner> {
     let wanted = [from, to].map(|address| Some((address.ip().to_canonical(), address.port())));
+    let local_port = format!(":{:04X}", from.port());
     let owner = |line: String| {
+        // A busy machine has many thousands of lines, and parsing all would take seconds.
+        if !line.split_ascii_whitespace().nth(1)?.ends_with(&local_port) {
+            return None;
+        }
+
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let [_, local, remote, _, _, _, _, user, _, inode, ..] = fields[..] else { return None };
         let owner = SocketOwner { user: user.parse().ok()?, inode: inode.parse().ok()? };
