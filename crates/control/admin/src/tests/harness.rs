@@ -301,8 +301,9 @@ impl TestApi {
         let parts =
             (Arc::clone(&registry), Arc::clone(&process), access.clone(), Arc::clone(&audit_log));
         let server = std::thread::spawn(move || {
-            let runtime =
-                tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+            // Each caller is looked up on a blocking thread. Hundreds of those would starve other tests.
+            let mut builder = tokio::runtime::Builder::new_current_thread();
+            let runtime = builder.max_blocking_threads(8).enable_all().build().unwrap();
             runtime.block_on(async {
                 let router = AdminApi::new(parts.0, parts.1, parts.2, parts.3).router();
                 let stopped = async { stopped.await.unwrap_or(SHUTDOWN_GRACE) };
