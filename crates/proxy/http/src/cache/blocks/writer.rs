@@ -41,6 +41,7 @@ impl BlockWriter {
 
     async fn run(mut self) {
         let unstored = self.store_blocks().await;
+        self.open.copy.reveal();
 
         // Without a validator, the missing blocks can never be added.
         if !self.open.copy.object.is_complete() && range_validator(&self.entry.head).is_none() {

@@ -72,7 +72,7 @@ impl DiskCopy {
         self.is_hidden.load(Relaxed)
     }
 
-    pub(super) fn reveal(&self) {
+    pub(crate) fn reveal(&self) {
         self.is_hidden.store(false, Relaxed);
     }
 

@@ -102,7 +102,7 @@ impl DiskLocation {
     }
 
     /// The same for a copy that lookups skip until it is revealed.
-    pub(super) fn create_hidden(&self, entry: &Entry) -> Option<OpenCopy> {
+    pub(crate) fn create_hidden(&self, entry: &Entry) -> Option<OpenCopy> {
         self.create_copy(entry, true)
     }
 

@@ -62,7 +62,13 @@ impl Fill {
             return Err(CacheDetail::Partial);
         }
 
-        let open = self.disk.as_ref().and_then(|disk| disk.create(&stored.entry));
+        // A lookup discards an incomplete copy without a validator, so it must not find one that is growing.
+        let disk = self.disk.as_ref().ok_or(CacheDetail::Disk)?;
+        let open = if has_validator {
+            disk.create(&stored.entry)
+        } else {
+            disk.create_hidden(&stored.entry)
+        };
         let open = open.ok_or(CacheDetail::Disk)?;
         let Some(claim) = open.copy.transfers.claim(part.range.clone()) else {
             open.copy.discard();
