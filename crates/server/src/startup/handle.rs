@@ -78,7 +78,11 @@ pub fn run(mut config: Config, mut options: Options) -> Result<ShutdownOutcome, 
 /// This must follow the change of user, because that user can write the stored rollback.
 fn start_with_rollback(config: Config, mut options: Options) -> Result<ServerHandle, StartError> {
     let is_handed_over = early::peek(|old| old.preserved.withdrawn.is_some()).unwrap_or(false);
-    let file = options.file.clone().filter(|_| !is_handed_over);
+    if is_handed_over {
+        return Server::start_with(config, options);
+    }
+
+    let file = options.file.clone();
     let path = file.as_deref().and_then(|file| stored_rollback::location(&config, file));
     let (Some(file), Some(path)) = (file, path.filter(|path| path.is_file())) else {
         return Server::start_with(config, options);

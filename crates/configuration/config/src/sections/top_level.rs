@@ -275,7 +275,7 @@ impl Config {
         self.listeners.iter().find(|l| l.name.as_str() == name)
     }
 
-    /// Whether it has lists or databases of addresses, whose content changes without a reload.
+    /// Whether the configuration has lists or databases of addresses, which change without a reload.
     pub fn has_address_sources(&self) -> bool {
         !self.lists.is_empty() || self.geo.is_some()
     }

@@ -16,7 +16,7 @@ pub(super) struct IncomingRequest<H> {
     pub(super) handle: H,
     pub(super) method: Method,
     pub(super) wants_websocket: bool,
-    /// It asks for a WebSocket or an event stream.
+    /// The client asks for a WebSocket or an event stream.
     pub(super) is_lasting: bool,
     pub(super) head: Pooled<Vec<u8>>,
     /// Data or trailers may follow the head.

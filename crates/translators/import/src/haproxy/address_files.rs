@@ -16,7 +16,7 @@ pub(super) struct AddressGuards {
 /// What a rule does with the addresses in its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum ListUse {
-    /// It rejects all others.
+    /// The rule rejects every address that is not in the file.
     Allow,
     Deny,
 }

@@ -78,7 +78,7 @@ impl AdmittedRoute {
         }
     }
 
-    /// Those of its routes that can be found in `view`.
+    /// The request's first and last route, as far as `view` has them.
     pub(super) fn current(&self, view: &ListenerView) -> Vec<CurrentRoute> {
         let mut routes = Vec::new();
         if let Some((request, passed)) = &self.first
