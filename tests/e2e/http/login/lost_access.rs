@@ -4,11 +4,12 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use evenkeel_testkit::{ScriptedServer, TempDir, reserve_port};
+use evenkeel_testkit::{ScriptedServer, TempDir, need, reserve_port};
 
 use super::passwords::{HASH, TEAM, Team, basic};
 use super::*;
 use crate::pair::helpers::upgrade;
+use crate::real::http::jwks::{Issuer, sign, status, token_of_key, wait_keys};
 
 /// A target that sends one event in each response.
 fn endless_events() -> ScriptedServer {
@@ -256,4 +257,56 @@ fn a_websocket_stays_subject_to_the_route_that_has_handed_it_over() {
     proxy.reload(config("b", &["anna"]));
     ben.wait_for_close();
     assert!(anna.echoes());
+}
+
+fn bearer_field(token: &str) -> String {
+    format!("authorization: Bearer {token}\r\n")
+}
+
+#[test]
+#[ignore = "needs python3"]
+fn a_new_claim_rule_or_secret_ends_the_websockets_of_the_tokens_that_it_rejects() {
+    need!("python3");
+    let origin = Origin::start("terminal");
+    let dir = TempDir::new();
+    let secret = "a".repeat(32);
+    let file = dir.write("secret", &secret);
+    let config = |rule: &str| {
+        Config::http().target(&origin).listener(format!("jwt.secret.file = {file:?}\n{rule}"))
+    };
+    let proxy = start_node(&config(""));
+    let [mut anna, mut ben] = ["anna", "ben"].map(|name| {
+        let token = sign(&secret, None, json!({ "sub": name }));
+        Browser::new(proxy.web()).open_websocket_with(&bearer_field(&token))
+    });
+
+    let _new_process = upgrade(&proxy);
+    proxy.reload(config("jwt.require.sub = 'anna'"));
+    ben.wait_for_close();
+    assert!(anna.echoes());
+
+    dir.write("secret", &"b".repeat(32));
+    proxy.reload(config("jwt.require.sub = 'anna'"));
+    anna.wait_for_close();
+}
+
+#[test]
+#[ignore = "needs python3"]
+fn a_key_that_the_issuer_withdraws_ends_only_its_own_websockets() {
+    need!("python3");
+    let origin = Origin::start("terminal");
+    let issuer = Issuer::start();
+    issuer.publish(1);
+    let keys = format!("jwt.jwks = '{}'", issuer.url("/keys"));
+    let proxy = start_node(&Config::http().target(&origin).listener(keys));
+    wait_keys(&proxy, "web");
+    let [mut kept, mut withdrawn] = [0, 1].map(|key| {
+        Browser::new(proxy.web()).open_websocket_with(&bearer_field(&token_of_key(key)))
+    });
+
+    // A token with an unknown key has the keys fetched again.
+    issuer.publish(0);
+    assert_eq!(status(&proxy, &token_of_key(2)), 401);
+    withdrawn.wait_for_close();
+    assert!(kept.echoes());
 }

@@ -271,9 +271,9 @@ pub(crate) fn listener(
 fn keys(view: &ListenerView) -> Vec<api::TokenKeys> {
     let mut all: Vec<api::TokenKeys> = Vec::new();
     let parts = view.routes.iter().chain(&view.default).filter_map(|plan| plan.filters.as_ref());
-    let of_routes = parts.flat_map(|parts| &parts.exports.key_sets);
-    let of_listener = view.tokens.iter().chain(&*view.tenants).map(|tokens| tokens.keys());
-    for set in of_routes.chain(of_listener) {
+    let of_routes = parts.flat_map(|parts| &parts.exports.tokens);
+    let of_listener = view.tokens.iter().chain(&*view.tenants);
+    for set in of_routes.chain(of_listener).map(|tokens| tokens.keys()) {
         if let Some(source) = set.source.location.shown_name()
             && !all.iter().any(|known| known.source == source)
         {

@@ -97,6 +97,16 @@ impl TokenVerifier {
         self.verify(&mut WorkerTokenCache::default(), token)
     }
 
+    /// Whether the current keys and rules reject a token that was accepted at `time`, counted from the
+    /// Unix epoch. Keys that have not arrived yet reject nothing.
+    pub fn has_revoked(&self, token: &str, time: Duration) -> bool {
+        match self.verify_at(&mut WorkerTokenCache::default(), token, time) {
+            Ok(verified) => !verified.is_entitled,
+            Err(Reason::KeysMissing | Reason::TokenExpired | Reason::TokenEarly) => false,
+            Err(_) => true,
+        }
+    }
+
     /// Verifies a token, unless it is `known`.
     pub(crate) fn verify(
         &self,
@@ -104,6 +114,15 @@ impl TokenVerifier {
         token: &str,
     ) -> Result<Rc<VerifiedToken>, Reason> {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        self.verify_at(known, token, now)
+    }
+
+    fn verify_at(
+        &self,
+        known: &mut WorkerTokenCache,
+        token: &str,
+        now: Duration,
+    ) -> Result<Rc<VerifiedToken>, Reason> {
         let current = self.keys.current.load();
         let version = current.as_ref().ok_or(Reason::KeysMissing)?;
         let tag = TokenCacheKey::new([self.number, version.number], token);

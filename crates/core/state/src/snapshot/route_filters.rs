@@ -9,7 +9,7 @@ use evenkeel_config::{HeaderPatterns, Jwt, Listener, OpenIdClient, Route};
 
 use crate::access::bandwidth::BandwidthLimits;
 use crate::access::firewall::FirewallRecord;
-use crate::access::jwt::{KeySet, KeySets, TokenVerifier};
+use crate::access::jwt::{KeySets, TokenVerifier};
 use crate::access::limits::{ConcurrencyLimit, RateLimiter};
 use crate::access::login::{self, LoginState};
 
@@ -30,8 +30,8 @@ pub struct RouteFilters {
 pub struct FilterExports {
     /// The rate limits that belong to this route, or to this listener.
     pub rate_limits: Vec<ExportedRateLimit>,
-    /// The keys with which tokens are verified.
-    pub key_sets: Vec<Arc<KeySet>>,
+    /// The verifier of `jwt`.
+    pub tokens: Option<Arc<TokenVerifier>>,
     /// The counter of `max_requests`.
     pub concurrency_limit: Option<Arc<ConcurrencyLimit>>,
     /// The failures and observations of `firewall`.

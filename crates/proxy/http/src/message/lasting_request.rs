@@ -19,11 +19,17 @@ use super::target::RequestTarget;
 pub(crate) struct LastingRequest(pub(crate) Rc<[u8]>);
 
 impl LastingRequest {
-    /// `None` unless the request asks for an upgrade or an event stream.
+    /// `None` unless [`applies`](Self::applies) holds.
     #[inline]
     pub(crate) fn of(request: &RequestHead<'_>) -> Option<Self> {
+        Self::applies(request).then(|| Self::copy(request))
+    }
+
+    /// Whether the request asks for an upgrade or an event stream.
+    #[inline]
+    pub(crate) fn applies(request: &RequestHead<'_>) -> bool {
         let wants_stream = request.fields.get(FieldKind::Accept).is_some_and(is_stream_type);
-        (wants_stream || request.upgrade.is_some()).then(|| Self::copy(request))
+        wants_stream || request.upgrade.is_some()
     }
 
     #[cold]

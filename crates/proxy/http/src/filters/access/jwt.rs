@@ -12,9 +12,11 @@ use evenkeel_state::{KeyFetch, KeyRefresh, Pool, TokenVerifier, VerifiedToken};
 use evenkeel_types::Reason;
 
 use super::credentials::{self, Credentials, Schemes, find_token, without_scheme};
+use super::watch::token::AcceptedToken;
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
 };
+use crate::message::lasting_request::LastingRequest;
 use crate::piko;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
@@ -24,7 +26,7 @@ pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dy
         Some(tokens) if tokens.config == *config => Arc::clone(tokens),
         _ => ctx.input.token_verifier(config),
     };
-    ctx.exports.key_sets.push(Arc::clone(tokens.keys()));
+    ctx.exports.tokens = Some(Arc::clone(&tokens));
     Some(Box::new(Jwt { tokens, schemes: Schemes::of(ctx) }))
 }
 
@@ -40,6 +42,7 @@ impl Jwt {
         &self,
         ctx: &RequestContext<'_>,
         head: &mut Head,
+        state: &mut FilterState,
     ) -> Result<Option<Rc<VerifiedToken>>, Reason> {
         let config = &self.tokens.config;
         let token = match self.schemes.choose(ctx)? {
@@ -67,6 +70,10 @@ impl Jwt {
         let has_host = route.is_some_and(|route| route.when.host.is_some());
         if !verified.is_for(has_host.then(|| ctx.request.host_name())) {
             return Err(Reason::TokenMisdirected);
+        }
+
+        if LastingRequest::applies(ctx.request) {
+            state.insert(ctx.parse_ctx.worker_state, AcceptedToken::new(token));
         }
         Ok(Some(verified))
     }
@@ -97,7 +104,7 @@ impl Filter for Jwt {
         head: &mut Head,
         state: &mut FilterState,
     ) -> Result<Flow, Stop> {
-        let Some(token) = self.authenticate(ctx, head).map_err(Stop::Deny)? else {
+        let Some(token) = self.authenticate(ctx, head, state).map_err(Stop::Deny)? else {
             return Ok(Flow::Continue);
         };
         head.add_lines(&token.lines);

@@ -2,9 +2,10 @@
 //! sends no further credentials, and may be a terminal.
 //!
 //! It ends once its route would reject its address or the credentials that it began with. The end of the
-//! session's lifetime does not count, since it would interrupt a user who is welcome.
+//! session's or the token's lifetime does not count, since it would interrupt a user who is welcome.
 
 mod route;
+pub(super) mod token;
 
 use std::pin::Pin;
 use std::sync::{Arc, Weak};
@@ -19,6 +20,7 @@ use evenkeel_state::{AdmittedConnection, ListenerView, Worker};
 use evenkeel_types::{HandoverRecord, Reason};
 
 use self::route::AdmittedRoute;
+use self::token::{AcceptedToken, TokenCheck};
 use super::basic_auth::verified_user;
 use super::login::admitted_proof;
 use super::login::proof::{Proof, Secret, SessionId};
@@ -69,6 +71,7 @@ pub(crate) struct EarlierGuard(Guard);
 enum Guard {
     Login(Proof),
     BasicAuth { user: String, hash: String },
+    Token(AcceptedToken),
 }
 
 /// A session whose claims change with its refresh token.
@@ -106,21 +109,30 @@ impl SessionWatch {
         let worker = &*admitted.worker;
         let mut checked = Weak::new();
         let mut renewed = RenewedSession::default();
+        let mut tokens = TokenCheck::default();
 
         loop {
-            if let Some(reason) = self.check_rules(admitted, &mut checked, &mut renewed) {
+            let rejection = self.check_rules(admitted, &mut checked, &mut renewed, &mut tokens);
+            if let Some(reason) = rejection {
                 return reason;
             }
 
-            // A logout and the expiry of a token are no changes of the rules.
-            let Some(Guard::Login(proof)) = &self.guard else {
-                worker.rules_changed().await;
-                continue;
-            };
-            if proof.is_logged_out(worker) || renewed.is_rejected(worker) {
-                return Reason::LoginRequired;
+            // A logout, the expiry of a refresh token and fetched keys are no changes of the rules.
+            match &self.guard {
+                Some(Guard::Login(proof)) => {
+                    if proof.is_logged_out(worker) || renewed.is_rejected(worker) {
+                        return Reason::LoginRequired;
+                    }
+                    rt::sleep(POLL_INTERVAL).await;
+                }
+                Some(Guard::Token(token)) => {
+                    if tokens.is_revoked(token) {
+                        return Reason::TokenUntrusted;
+                    }
+                    rt::sleep(POLL_INTERVAL).await;
+                }
+                Some(Guard::BasicAuth { .. }) | None => worker.rules_changed().await,
             }
-            rt::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -130,6 +142,7 @@ impl SessionWatch {
         admitted: &AdmittedConnection,
         checked: &mut Weak<Config>,
         renewed: &mut RenewedSession,
+        tokens: &mut TokenCheck,
     ) -> Option<Reason> {
         let worker = &*admitted.worker;
         let config = worker.config();
@@ -159,6 +172,10 @@ impl SessionWatch {
             all_routes(&config).collect()
         };
         match self.guard.as_ref()? {
+            Guard::Token(_) => {
+                tokens.follow(&view, &current);
+                None
+            }
             Guard::BasicAuth { user, hash } => {
                 has_lost_password(&routes, user, hash).then_some(Reason::CredentialsRefused)
             }
@@ -191,10 +208,13 @@ impl EarlierGuard {
 }
 
 impl Guard {
-    /// `None` unless a login or `basic_auth` has admitted the request.
+    /// `None` unless a login, `basic_auth` or `jwt` has admitted the request.
     fn of(WatchedRequest { view, route_match, state, .. }: WatchedRequest<'_>) -> Option<Self> {
         if let Some(proof) = admitted_proof(state) {
             return Some(Self::Login(proof.clone()));
+        }
+        if let Some(token) = state.get::<AcceptedToken>() {
+            return Some(Self::Token(token.clone()));
         }
 
         let Some(user) = verified_user(state) else {
@@ -221,10 +241,14 @@ impl Guard {
                 record.set(USER, user);
                 record.set(HASH, hash);
             }
+            Self::Token(token) => token.describe(record),
         }
     }
 
     fn resume(record: &HandoverRecord) -> Option<Self> {
+        if let Some(token) = AcceptedToken::resume(record) {
+            return Some(Self::Token(token));
+        }
         let Some(login) = record.get(LOGIN) else {
             return Some(Self::BasicAuth { user: record.get(USER)?, hash: record.get(HASH)? });
         };
