@@ -1,5 +1,7 @@
 //! The files of a site, most of them small and a few large.
 
+use std::path::PathBuf;
+
 use anyhow::Result;
 
 use crate::environment::BenchEnv;
@@ -22,8 +24,10 @@ pub(crate) fn mean_bytes(count: usize) -> Option<usize> {
     (0..count).map(|number| file_bytes(number, count)).sum::<usize>().checked_div(count)
 }
 
+/// Leaves existing files alone, since the other proxy of a paired run would have to look them up again.
 pub(crate) fn write_files(bench_env: &BenchEnv, count: usize) -> Result<()> {
-    for number in 0..count {
+    let folder = PathBuf::from(bench_env.dir());
+    for number in (0..count).filter(|number| !folder.join(file_name(*number)).exists()) {
         bench_env.write(&file_name(number), &"x".repeat(file_bytes(number, count)))?;
     }
     Ok(())
