@@ -55,6 +55,9 @@ use rows::{Benchmark, RunKind};
 use run_setup::RunSetup;
 use speed::SpeedLog;
 
+/// Fewer runs would not show whether a ratio is steady.
+const MIN_PAIRED_RUNS: u32 = 3;
+
 fn main() -> ExitCode {
     let options = Options::parse();
     let outcome = match &options.part {
@@ -89,6 +92,11 @@ fn measure(options: &Options) -> Result<()> {
     for row in rows.iter_mut().filter(|row| options.paired && runs::paired::suits(row)) {
         row.run = RunKind::PairedLoop;
     }
+    if options.write && options.paired {
+        ensure!(options.runs >= MIN_PAIRED_RUNS, "--write --paired needs {MIN_PAIRED_RUNS} runs");
+        rows.retain(|row| row.run == RunKind::PairedLoop);
+        ensure!(!rows.is_empty(), "none of these rows can be paired");
+    }
     let peers = peers::find(&options.only, &options.extra)?;
     peers.iter().for_each(|peer| println!("{:<10} {}", peer.name, peer.version));
     let root = template::workspace_root();
@@ -103,8 +111,8 @@ fn measure(options: &Options) -> Result<()> {
     Ok(())
 }
 
-/// Measures and prints every row, even if earlier ones fail. The page is written at the end, and
-/// only if `time_loop` has shown a steady speed.
+/// Measures and prints every row, even if earlier ones fail. The page is written at the end. It gets
+/// times only if `time_loop` has shown a steady speed, and from paired runs only ratios.
 fn measure_rows(
     rows: Vec<Benchmark>,
     measure: impl Fn(&Benchmark) -> Result<Vec<PeerResults>>,
@@ -138,8 +146,12 @@ fn measure_rows(
         }
     }
     if let Some(page) = page {
-        speed.check()?;
-        page.write(&results)?;
+        if results.iter().all(|results| results.row.run == RunKind::PairedLoop) {
+            page.write_ratios(&results, &speed)?;
+        } else {
+            speed.check()?;
+            page.write(&results)?;
+        }
         println!("\nwritten to {}", page::PATH);
     }
     ensure!(failed.is_empty(), "rows with failures or errors: {}", failed.join(", "));
@@ -212,7 +224,10 @@ fn measure_row(row: &Benchmark, peers: &[Peer], options: &Options) -> Result<Vec
     }
 
     if row.run == RunKind::PairedLoop {
-        runs::paired::correct_for_speed(entries.iter_mut().flat_map(|entry| &mut entry.samples));
+        for variant in entries.chunk_by_mut(|one, other| one.variant == other.variant) {
+            let samples = variant.iter_mut().flat_map(|entry| &mut entry.samples);
+            runs::paired::correct_for_speed(samples);
+        }
     }
     Ok(entries)
 }
@@ -277,5 +292,25 @@ mod tests {
             assert_eq!(outcome.is_ok(), is_published, "{last_seconds}");
             assert_eq!(fs::read_to_string(&path).unwrap() != before, is_published);
         }
+    }
+
+    #[test]
+    fn paired_runs_publish_ratios_and_no_times_whatever_the_speed() {
+        let root = TempDir::new();
+        let path = root.path().join(page::PATH);
+        fs::create_dir(root.path().join("docs")).unwrap();
+        fs::copy(template::workspace_root().join(page::PATH), &path).unwrap();
+        let page = Page::open(root.path(), &[peer("evenkeel")], &[]).unwrap();
+        let row = Benchmark { run: RunKind::PairedLoop, ..results("http1", Vec::new()).row };
+        let times = std::cell::RefCell::new(vec![0.02, 0.01]);
+
+        let measure =
+            |_: &Benchmark| Ok(vec![entry("evenkeel", 0, &[123.0]), entry("nginx", 0, &[246.0])]);
+        let time_loop = || Ok(times.borrow_mut().pop().unwrap());
+        measure_rows(vec![row], measure, time_loop, Some(&page)).unwrap();
+
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(text.contains("(`http1`) | 0.50 (0.50–0.50) | – |"), "{text}");
+        assert!(text.contains("from 10.0 to 20.0 ms") && !text.contains("123.0"), "{text}");
     }
 }

@@ -46,8 +46,8 @@ pub(crate) struct Options {
     /// Seconds of load before it
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = value_parser!(u32).range(0..=600))]
     pub(crate) warmup: u32,
-    /// In rows with closed-loop load: run each peer together with Evenkeel, in turns of 10 ms,
-    /// and correct its CPU time for changes of the machine's speed
+    /// In rows with closed-loop load: run each peer together with Evenkeel, in turns of 100 ms,
+    /// and correct its CPU time for changes of the machine's speed. --write then publishes only ratios
     #[arg(long, conflicts_with = "syscalls")]
     pub(crate) paired: bool,
     /// One more run of each peer under strace: system calls per request

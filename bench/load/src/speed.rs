@@ -1,5 +1,6 @@
 //! Times a fixed loop between rows, since figures from a machine whose speed changes cannot be compared.
 
+use std::fmt;
 use std::hint::black_box;
 use std::thread;
 use std::time::Instant;
@@ -8,10 +9,10 @@ use anyhow::{Error, Result, ensure};
 use sha2::{Digest, Sha512};
 
 use crate::machine::{CorePlacement, Cores, pin};
-use crate::stats::usage::median;
+use crate::stats::usage::{extremes, median};
 
-/// The slowest time of the loop may be this many times the fastest.
-const MAX_VARIATION: f64 = 1.2;
+/// The slowest time of the loop may be this many times the fastest. The same holds for paired runs.
+pub(crate) const MAX_VARIATION: f64 = 1.2;
 const ROUNDS: usize = 9;
 const BYTES_PER_ROUND: usize = 4 << 20;
 
@@ -27,15 +28,19 @@ impl SpeedLog {
     /// # Errors
     /// If the machine's speed has varied too much to publish the results.
     pub(crate) fn check(&self) -> Result<()> {
-        let fastest = self.0.iter().copied().fold(f64::INFINITY, f64::min);
-        let slowest = self.0.iter().copied().fold(0.0, f64::max);
+        let [fastest, slowest] = extremes(self.0.iter().copied());
         ensure!(
             slowest <= fastest * MAX_VARIATION,
-            "nothing is published, because a fixed loop took from {:.1} to {:.1} ms; use an idle machine",
-            fastest * 1e3,
-            slowest * 1e3
+            "nothing is published, because a fixed loop took {self}; use an idle machine, or --paired"
         );
         Ok(())
+    }
+}
+
+impl fmt::Display for SpeedLog {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [fastest, slowest] = extremes(self.0.iter().copied());
+        write!(f, "from {:.1} to {:.1} ms", fastest * 1e3, slowest * 1e3)
     }
 }
 

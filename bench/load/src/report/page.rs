@@ -13,7 +13,8 @@ use crate::environment::output;
 use crate::machine;
 use crate::peers::Peer;
 use crate::report::command_line::command;
-use crate::report::summary::{self, RowResults, Summary};
+use crate::report::summary::{self, Figures, RowResults, Summary};
+use crate::speed::SpeedLog;
 use crate::template::render;
 
 /// The page, relative to the root of the workspace.
@@ -103,8 +104,19 @@ impl Page {
                 return Ok(());
             }
         }
-        let Summary { peers, lines } = summary::of(results, &self.ours);
+        let Summary { peers, lines } = summary::of(results, &self.ours, Figures::All);
         let table = render("page/results.md", &context! { peers, lines })?;
+        self.write_section(Section::Results, &table)
+    }
+
+    /// Like [`write`](Self::write) for paired runs, of which only the ratios are published.
+    ///
+    /// # Errors
+    /// If the page cannot be read or written, or lacks its markers.
+    pub(crate) fn write_ratios(&self, results: &[RowResults], speed: &SpeedLog) -> Result<()> {
+        let Summary { peers, lines } = summary::of(results, &self.ours, Figures::PairedRatios);
+        let table =
+            render("page/ratios.md", &context! { peers, lines, speed => speed.to_string() })?;
         self.write_section(Section::Results, &table)
     }
 
@@ -193,6 +205,9 @@ mod tests {
         let expected = "\
 Before.
 <!-- bench:results -->
+
+**Lower is better in every line.** The column *Evenkeel* is the median of its runs, and *Range* is
+its lowest and highest run. Each *÷* column is Evenkeel's median divided by that peer's.
 
 | Workload | Measured | Evenkeel | Range | ÷ nginx | ÷ HAProxy | Notes |
 |---|---|--:|--:|--:|--:|---|

@@ -3,11 +3,23 @@
 use crate::peers::Peer;
 use crate::report::table::{EMPTY_CELL, PeerResults, Table, columns};
 use crate::rows::Benchmark;
+use crate::speed::MAX_VARIATION;
 
 /// The peers that always have a column, in this order.
 const MAIN_PEERS: [&str; 2] = ["nginx", "haproxy"];
 /// Replaces a ratio if one of the figures is not positive, which a difference may be.
 const NO_RATIO: &str = "n/a";
+/// Replaces a ratio of paired runs that disagree.
+const UNSTEADY: &str = "unsteady";
+
+/// What a table shows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Figures {
+    /// Evenkeel's own figure, its range, and the ratios.
+    All,
+    /// The ratios of paired runs, each with its range.
+    PairedRatios,
+}
 
 /// A requested row and its results.
 #[derive(Debug)]
@@ -26,7 +38,7 @@ pub(crate) struct Summary {
 }
 
 /// Compares `ours` with every other peer that took part in a row.
-pub(crate) fn of(results: &[RowResults], ours: &Peer) -> Summary {
+pub(crate) fn of(results: &[RowResults], ours: &Peer, shown: Figures) -> Summary {
     let mut peers = MAIN_PEERS.to_vec();
     for entry in results.iter().flat_map(|results| &results.entries) {
         if entry.peer.name != ours.name
@@ -39,12 +51,18 @@ pub(crate) fn of(results: &[RowResults], ours: &Peer) -> Summary {
     let mut lines = Table::new();
     for results in results {
         let variants = 0..results.row.variants.len();
-        lines.extend(variants.map(|variant| line(results, variant, &ours.name, &peers)));
+        lines.extend(variants.map(|variant| line(results, variant, &ours.name, &peers, shown)));
     }
     Summary { peers: peers.into_iter().map(|name| display_name(name).to_owned()).collect(), lines }
 }
 
-fn line(results: &RowResults, variant: usize, ours: &str, peers: &[&str]) -> Vec<String> {
+fn line(
+    results: &RowResults,
+    variant: usize,
+    ours: &str,
+    peers: &[&str],
+    shown: Figures,
+) -> Vec<String> {
     let RowResults { row, entries } = results;
     let digits = columns(entries).first().map_or(0, |(_, digits)| *digits);
     let entries: Vec<&PeerResults> = entries.iter().filter(|e| e.variant == variant).collect();
@@ -52,18 +70,25 @@ fn line(results: &RowResults, variant: usize, ours: &str, peers: &[&str]) -> Vec
         entries.iter().find(|entry| entry.peer.name == name && !entry.samples.is_empty())
     };
     let ours = measured(ours);
-    let figures = [
-        ours.map(|ours| format!("{:.digits$}", ours.figure(0))),
-        ours.map(|ours| ours.spread(digits)),
-    ];
-    let ratios = peers.iter().map(|peer| Some(ratio(ours?.figure(0), measured(peer)?.figure(0))));
-
+    let ratios = peers.iter().map(|peer| {
+        let (ours, theirs) = (ours?.figure(0), measured(peer)?);
+        Some(match shown {
+            Figures::All => ratio(ours, theirs.figure(0)),
+            Figures::PairedRatios => paired_ratio(ours, theirs),
+        })
+    });
     let label = &row.variants[variant].label;
     let separator = if label.is_empty() { "" } else { ": " };
     let workload = format!("{}{separator}{label} (`{}`)", row.title, row.name);
-    let mut cells = vec![workload, row.measures.clone()];
-    let numbers = figures.into_iter().chain(ratios);
-    cells.extend(numbers.map(|cell| cell.unwrap_or_else(|| EMPTY_CELL.to_owned())));
+    let mut cells = vec![Some(workload)];
+    if shown == Figures::All {
+        cells.push(Some(row.measures.clone()));
+        cells.push(ours.map(|ours| format!("{:.digits$}", ours.figure(0))));
+        cells.push(ours.map(|ours| ours.spread(digits)));
+    }
+    let cells = cells.into_iter().chain(ratios);
+    let mut cells: Vec<_> =
+        cells.map(|cell| cell.unwrap_or_else(|| EMPTY_CELL.to_owned())).collect();
     let has_size = |entry: &&&PeerResults| {
         let work = &row.variants[variant];
         work.compress.is_some() && !work.neighbour && !entry.samples.is_empty()
@@ -83,6 +108,15 @@ fn line(results: &RowResults, variant: usize, ours: &str, peers: &[&str]) -> Vec
 
 fn ratio(ours: f64, theirs: f64) -> String {
     if ours > 0.0 && theirs > 0.0 { format!("{:.2}", ours / theirs) } else { NO_RATIO.to_owned() }
+}
+
+/// The ratio to a peer whose costs are corrected for the machine's speed, with its range.
+fn paired_ratio(ours: f64, theirs: &PeerResults) -> String {
+    let [low, high] = theirs.cost_range();
+    if high > low * MAX_VARIATION {
+        return UNSTEADY.to_owned();
+    }
+    format!("{} ({}–{})", ratio(ours, theirs.figure(0)), ratio(ours, high), ratio(ours, low))
 }
 
 /// The marks of a line. Error messages stay in the terminal, since they contain local paths.
@@ -143,7 +177,7 @@ pub(crate) mod tests {
             ("nginx", 1, &[6.0]),
         ];
         let entries = runs.map(|(name, variant, costs)| entry(name, variant, costs));
-        let summary = of(&[results("udp", entries.into())], &peer("evenkeel"));
+        let summary = of(&[results("udp", entries.into())], &peer("evenkeel"), Figures::All);
         assert_eq!(summary.peers, ["nginx", "HAProxy", "pen"]);
         assert_eq!(numbers(&summary), ["8.00|4.00–9.00|0.50|–|2.00|", "9.00|9.00–9.00|1.50|–|–|"]);
         assert_eq!(
@@ -157,9 +191,22 @@ pub(crate) mod tests {
         let mut old = entry("evenkeel", 0, &[10.0]);
         old.peer.name = "evenkeel-old".to_owned();
         let entries = vec![old, entry("evenkeel", 0, &[9.0])];
-        let summary = of(&[results("http1", entries)], &peer("evenkeel"));
+        let summary = of(&[results("http1", entries)], &peer("evenkeel"), Figures::All);
         assert_eq!(summary.peers, ["nginx", "HAProxy", "evenkeel-old"]);
         assert_eq!(numbers(&summary), ["9.00|9.00–9.00|–|–|0.90|"]);
+    }
+
+    #[test]
+    fn a_paired_ratio_is_withheld_if_its_runs_differ_by_more_than_a_fifth() {
+        let runs = [
+            ("evenkeel", [10.0, 10.0, 10.0]),
+            ("nginx", [20.0, 23.8, 22.0]),
+            ("haproxy", [20.0, 24.2, 22.0]),
+        ];
+        let entries = runs.map(|(name, costs)| entry(name, 0, &costs));
+        let summary =
+            of(&[results("http1", entries.into())], &peer("evenkeel"), Figures::PairedRatios);
+        assert_eq!(summary.lines[0][1..], ["0.45 (0.42–0.50)", "unsteady", ""]);
     }
 
     #[test]
@@ -180,7 +227,7 @@ pub(crate) mod tests {
             results("http1", vec![good("evenkeel"), good("haproxy"), failed("nginx")]),
         ];
         assert_eq!(
-            numbers(&of(&rows, &peer("evenkeel"))),
+            numbers(&of(&rows, &peer("evenkeel"), Figures::All)),
             [
                 "–|–|–|–|not measured",
                 "–|–|–|–|failed (Evenkeel, HAProxy)",

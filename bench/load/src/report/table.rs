@@ -4,7 +4,7 @@ use comfy_table::CellAlignment::{Left, Right};
 use comfy_table::presets;
 
 use crate::peers::Peer;
-use crate::stats::usage::{ADDED_COLUMN, CoreUsage, Sample, median};
+use crate::stats::usage::{ADDED_COLUMN, CoreUsage, Sample, extremes, median};
 use crate::syscalls::SyscallCounts;
 
 /// From this share on, a core counts as fully used.
@@ -124,10 +124,13 @@ impl PeerResults {
 
     /// The range of the cost over its runs.
     pub(crate) fn spread(&self, digits: usize) -> String {
-        let costs = || self.samples.iter().map(|sample| sample.figures[0].2);
-        let low = costs().fold(f64::INFINITY, f64::min);
-        let high = costs().fold(f64::NEG_INFINITY, f64::max);
+        let [low, high] = self.cost_range();
         format!("{low:.digits$}–{high:.digits$}")
+    }
+
+    /// The lowest and the highest cost of its runs.
+    pub(crate) fn cost_range(&self) -> [f64; 2] {
+        extremes(self.samples.iter().map(|sample| sample.figures[0].2))
     }
 
     fn busy(&self) -> Option<CoreUsage> {

@@ -1,6 +1,5 @@
 //! Differences far below the noise of a machine. A peer runs together with Evenkeel (or with
-//! itself) in the first variant of the row, and they take turns so quickly that both meet the same
-//! changes of speed.
+//! itself), and they take turns so quickly that both meet the same changes of speed.
 
 use std::thread::{ScopedJoinHandle, scope, sleep};
 use std::time::Duration;
@@ -14,7 +13,10 @@ use crate::run_setup::{Proxy, RunSetup};
 use crate::stats::usage::{ADDED_COLUMN, ProcessGroupUsage, Sample, cpu_us, median};
 
 /// Long enough for hundreds of requests.
-const TIME_SLICE: Duration = Duration::from_millis(10);
+const VARIANT_TURN: Duration = Duration::from_millis(10);
+/// A turn begins with cold caches and a burst of requests, which different programs handle differently.
+/// In a turn of this length, that is a small part of the work.
+const PEER_TURN: Duration = Duration::from_millis(100);
 
 /// Whether `--paired` applies to a row. The workers of php-fpm would wait for the proxy that is stopped.
 pub(crate) fn suits(row: &Benchmark) -> bool {
@@ -23,7 +25,8 @@ pub(crate) fn suits(row: &Benchmark) -> bool {
 
 /// One run of a closed-loop row, for [`correct_for_speed`].
 pub(super) fn measure_loop(setup: &RunSetup<'_>) -> Result<Sample> {
-    let [reference, own] = run_pair(setup)?;
+    let same_variant = RunSetup { first: (setup.first.0, setup.work), ..*setup };
+    let [reference, own] = run_pair(&same_variant, PEER_TURN)?;
 
     let mut figures =
         vec![("CPU µs/request", 2, own.all_us), ("reference µs", 2, reference.all_us)];
@@ -32,7 +35,7 @@ pub(super) fn measure_loop(setup: &RunSetup<'_>) -> Result<Sample> {
     Ok(Sample { figures, busy: None, errors: reference.errors + own.errors })
 }
 
-/// Scales the CPU times of a row's runs to the machine's median speed. The reference does the same
+/// Scales the CPU times of a variant's runs to the machine's median speed. The reference does the same
 /// work in every run, so its own CPU time shows the speed during that run.
 pub(crate) fn correct_for_speed<'s>(samples: impl Iterator<Item = &'s mut Sample>) {
     let samples: Vec<_> = samples.collect();
@@ -45,7 +48,7 @@ pub(crate) fn correct_for_speed<'s>(samples: impl Iterator<Item = &'s mut Sample
 }
 
 pub(super) fn measure(setup: &RunSetup<'_>) -> Result<Sample> {
-    let [first, own] = run_pair(setup)?;
+    let [first, own] = run_pair(setup, VARIANT_TURN)?;
     let mut stats = vec![
         ("× the first variant", 3, own.all_us / first.all_us),
         (ADDED_COLUMN, 2, own.all_us - first.all_us),
@@ -62,7 +65,7 @@ pub(super) fn measure(setup: &RunSetup<'_>) -> Result<Sample> {
 }
 
 /// The costs of the first variant and of this one.
-fn run_pair(setup: &RunSetup<'_>) -> Result<[Cost; 2]> {
+fn run_pair(setup: &RunSetup<'_>, turn: Duration) -> Result<[Cost; 2]> {
     let setups = [RunSetup { peer: setup.first.0, work: setup.first.1, ..*setup }, *setup];
     let proxies = [start_warm(&setups[0])?, start_warm(&setups[1])?];
     let [first, own] = scope(|threads| {
@@ -76,7 +79,7 @@ fn run_pair(setup: &RunSetup<'_>) -> Result<[Cost; 2]> {
         {
             proxies[at].processes().for_each(|process| process.signal_group(SIGSTOP));
             proxies[1 - at].processes().for_each(|process| process.signal_group(SIGCONT));
-            sleep(TIME_SLICE);
+            sleep(turn);
         }
         loads.map(|load| load.join().map_err(|_| anyhow!("the load has panicked")))
     });

@@ -135,6 +135,12 @@ pub(crate) fn median(numbers: impl IntoIterator<Item = f64>) -> f64 {
     f64::midpoint(at(sorted.len().saturating_sub(1) / 2), at(sorted.len() / 2))
 }
 
+/// The lowest and the highest value.
+pub(crate) fn extremes(values: impl Iterator<Item = f64>) -> [f64; 2] {
+    let widen = |[low, high]: [f64; 2], value: f64| [low.min(value), high.max(value)];
+    values.fold([f64::INFINITY, f64::NEG_INFINITY], widen)
+}
+
 impl ProcessGroupUsage {
     /// The current usage of all processes in a group.
     pub(crate) fn of(group: u32) -> Result<Self> {
