@@ -1,6 +1,4 @@
-//! Character classes, and the searches that examine every byte of a head.
-
-use wide::{CmpEq, CmpGt, i8x16};
+//! The character classes of a head.
 
 /// RFC 9110 §5.6.2 `tchar`: method and field name characters.
 pub(crate) const TOKEN: u8 = 1;
@@ -31,22 +29,6 @@ pub(crate) fn classes_of(bytes: &[u8]) -> u8 {
     bytes.iter().fold(u8::MAX, |so_far, &b| so_far & CLASSES[b as usize])
 }
 
-/// The index of the first byte from `from` on that is not allowed in a line (a control character
-/// other than HTAB, RFC 9110 §5.5), or the length of `buf`. Examines 16 bytes per step.
-#[inline(always)]
-pub(crate) fn first_control(buf: &[u8], from: usize) -> usize {
-    let controls = |block| (in_range(block, 0, 0x1f) & !equal(block, b'\t')) | equal(block, 0x7f);
-    first_match(buf, from, controls, is_control)
-}
-
-/// The index of the first byte from `from` on that is not a letter or a hyphen, or the length of
-/// `buf`. Few field names have other bytes, so one pass validates a name and finds its colon.
-#[inline(always)]
-pub(crate) fn end_of_letters(buf: &[u8], from: usize) -> usize {
-    let others = |block| !(in_range(block | splat(0x20), b'a', b'z') | equal(block, b'-'));
-    first_match(buf, from, others, |byte| !byte.is_ascii_alphabetic() && byte != b'-')
-}
-
 /// The index of the first colon.
 #[inline]
 pub(crate) fn first_colon(line: &[u8]) -> Option<usize> {
@@ -63,56 +45,6 @@ pub(crate) fn trim(mut text: &[u8]) -> &[u8] {
         text = rest;
     }
     text
-}
-
-/// `select` and `is_match` are the same condition, for a block and for one byte.
-#[inline(always)]
-fn first_match(
-    buf: &[u8],
-    from: usize,
-    select: impl Fn(i8x16) -> i8x16,
-    is_match: impl Fn(u8) -> bool,
-) -> usize {
-    let Some(mut rest) = buf.get(from..) else { return buf.len() };
-    let hits = |block: &[u8; 16]| select(i8x16::new(block.map(u8::cast_signed))).move_mask();
-    let offset = loop {
-        match (rest.split_first_chunk(), buf.last_chunk()) {
-            (Some((block, tail)), _) => match hits(block) {
-                0 => rest = tail,
-                hits => break hits.trailing_zeros() as usize,
-            },
-            // The last block overlaps earlier bytes, which the shift drops. Bit 16 is the end.
-            (None, Some(last)) => {
-                break ((hits(last) | 1 << 16) >> (16 - rest.len())).trailing_zeros() as usize;
-            }
-            (None, None) => {
-                break rest.iter().position(|&byte| is_match(byte)).unwrap_or(rest.len());
-            }
-        }
-    };
-    buf.len().wrapping_sub(rest.len()).wrapping_add(offset)
-}
-
-#[inline(always)]
-fn in_range(block: i8x16, first: u8, last: u8) -> i8x16 {
-    // SSE2 compares only signed bytes, so move the range to the lowest of them.
-    let offset = block + splat(0x80_u8.wrapping_sub(first));
-    splat(0x81 + (last - first)).cmp_gt(offset)
-}
-
-#[inline(always)]
-fn equal(block: i8x16, byte: u8) -> i8x16 {
-    block.cmp_eq(splat(byte))
-}
-
-#[inline(always)]
-fn splat(byte: u8) -> i8x16 {
-    i8x16::splat(byte.cast_signed())
-}
-
-#[inline]
-fn is_control(byte: u8) -> bool {
-    (byte < 0x20 && byte != b'\t') || byte == 0x7f
 }
 
 static CLASSES: [u8; 256] = classes();
@@ -151,7 +83,6 @@ const fn classes() -> [u8; 256] {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use proptest::prelude::*;
 
     #[test]
     fn tokens_are_those_of_rfc_9110() {
@@ -165,37 +96,5 @@ mod tests {
             );
         }
         assert!(all_in(b"", TOKEN));
-    }
-
-    #[test]
-    fn every_byte_is_found_at_every_position() {
-        for byte in 0..=255_u8 {
-            for place in 0..20 {
-                let mut text = [b' '; 20];
-                text[0] = b'\t';
-                text[place] = byte;
-                let expected = if is_control(byte) { place } else { 20 };
-                assert_eq!(first_control(&text, 0), expected, "{byte:#x} at {place}");
-                let mut name = [b'a'; 20];
-                name[place] = byte;
-                let expected = if byte.is_ascii_alphabetic() || byte == b'-' { 20 } else { place };
-                assert_eq!(end_of_letters(&name, 0), expected, "{byte:#x} at {place}");
-            }
-        }
-        assert_eq!(first_control(b"", 0), 0);
-        assert_eq!(first_control(b"abc", 9), 3);
-    }
-
-    proptest! {
-        #[test]
-        fn searches_agree_with_plain_loops(
-            text in prop::collection::vec(prop_oneof![Just(b'\t'), Just(b' '), Just(b':'), Just(0x7f), any::<u8>()], 0..60),
-            from in 0_usize..60,
-        ) {
-            let from = from.min(text.len());
-            let plain = text.iter().skip(from).position(|&b| is_control(b)).map_or(text.len(), |i| from + i);
-            prop_assert_eq!(first_control(&text, from), plain);
-            prop_assert_eq!(first_colon(&text), text.iter().position(|&b| b == b':'));
-        }
     }
 }

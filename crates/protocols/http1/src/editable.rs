@@ -5,6 +5,8 @@
 
 use std::fmt;
 
+use evenkeel_types::scan::{end_of_word, eq_ignore_case, eq_ignore_case_and_punctuation};
+
 use crate::char_class::{TOKEN, all_in, first_colon, trim};
 use crate::fields::{FieldSpan, classify};
 use crate::head_writer::{push_digits, write_request_line, write_status_line, write_text};
@@ -39,25 +41,31 @@ impl FieldName<'_> {
     /// Whether it is this name.
     #[inline]
     pub fn is(self, name: &str) -> bool {
-        self.0.len() == name.len() && self.begins_with(name)
+        self.0.len() == name.len() && eq_ignore_case(self.0, name.as_bytes())
     }
 
     /// Whether it begins like this.
     #[inline]
     pub fn begins_with(self, prefix: &str) -> bool {
-        // Faster than the slice comparison, which is optimized for longer input.
-        let is_same = |(own, other): (&u8, &u8)| own == other || own.eq_ignore_ascii_case(other);
-        self.0.len() >= prefix.len() && self.0.iter().zip(prefix.as_bytes()).all(is_same)
+        let prefix = prefix.as_bytes();
+        let Some(own) = self.0.get(..prefix.len()) else { return false };
+
+        // Most names differ already in their first letter.
+        let first = |text: &[u8]| text.first().map(|byte| byte | 0x20);
+        first(own) == first(prefix) && eq_ignore_case(own, prefix)
     }
 
     /// Whether a target may take it for this name: many programs read `_` as `-`, PHP also `.`, and
     /// some CGI servers any punctuation.
     #[inline]
     pub fn is_read_as(self, name: &str) -> bool {
-        let read =
-            |byte: &u8| if byte.is_ascii_alphanumeric() { byte.to_ascii_lowercase() } else { b'-' };
+        let name = name.as_bytes();
+        // Most names of one length differ in their last letter.
+        let may_end_alike =
+            |(own, other): (&u8, &u8)| own | 0x20 == other | 0x20 || !other.is_ascii_alphanumeric();
         self.0.len() == name.len()
-            && self.0.iter().zip(name.as_bytes()).all(|(own, other)| read(own) == read(other))
+            && self.0.last().zip(name.last()).is_none_or(may_end_alike)
+            && eq_ignore_case_and_punctuation(self.0, name)
     }
 }
 
@@ -243,18 +251,12 @@ impl Head {
 
     /// Spells the names of all fields as HTTP/1 clients usually do, such as `Content-Length`.
     pub fn capitalize_names(&mut self) {
-        const IRREGULAR_WORDS: [&[u8]; 5] = [b"WebSocket", b"MD5", b"TE", b"DNT", b"SOAPAction"];
-
         for line in &self.lines {
-            let name = &mut self.text[line.at as usize..line.colon as usize];
-            for word in name.split_mut(|byte| *byte == b'-') {
-                if let Some(known) =
-                    IRREGULAR_WORDS.iter().find(|own| own.eq_ignore_ascii_case(word))
-                {
-                    word.copy_from_slice(known);
-                } else if let Some(first) = word.first_mut() {
-                    first.make_ascii_uppercase();
-                }
+            let mut word_at = line.at as usize;
+            while word_at < line.colon as usize {
+                let end = end_of_word(&self.text, word_at);
+                capitalize(&mut self.text[word_at..end]);
+                word_at = end + 1;
             }
         }
     }
@@ -449,6 +451,25 @@ impl Head {
     }
 }
 
+/// Gives one word of a field's name its usual capitals.
+#[inline(always)]
+fn capitalize(word: &mut [u8]) {
+    let Some(first) = word.first_mut() else { return };
+    first.make_ascii_uppercase();
+
+    let irregular: &[u8] = match (*first, word.len()) {
+        (b'T', 2) => b"TE",
+        (b'D', 3) => b"DNT",
+        (b'M', 3) => b"MD5",
+        (b'W', 9) => b"WebSocket",
+        (b'S', 10) => b"SOAPAction",
+        _ => return,
+    };
+    if eq_ignore_case(word, irregular) {
+        word.copy_from_slice(irregular);
+    }
+}
+
 impl Line {
     #[inline]
     fn name(self, text: &[u8]) -> FieldName<'_> {
@@ -462,7 +483,7 @@ impl Line {
 
     #[inline]
     fn is_named(self, text: &[u8], name: &str) -> bool {
-        self.colon.wrapping_sub(self.at) as usize == name.len() && self.name(text).begins_with(name)
+        self.colon.wrapping_sub(self.at) as usize == name.len() && self.name(text).is(name)
     }
 
     /// Its position after the text at `from` has moved `to`.

@@ -4,8 +4,9 @@ use std::fmt;
 use std::ops::BitOr;
 
 use evenkeel_types::Reason;
+use evenkeel_types::scan::{end_of_letters, eq_ignore_case};
 
-use crate::char_class::{TOKEN, all_in, end_of_letters, first_colon};
+use crate::char_class::{TOKEN, all_in, first_colon};
 
 /// The maximum number of fields in a head, regardless of
 /// [`HeadLimits::headers`](crate::HeadLimits::headers).
@@ -235,14 +236,9 @@ impl<'b> Fields<'b> {
     /// The values of all fields named `name`, ignoring case, in order.
     pub fn find_all<'n>(&self, name: &'n str) -> impl Iterator<Item = &'b [u8]> + use<'b, 'n> {
         let buf = self.buf;
-        // Faster than the slice comparison, which is optimized for longer input.
         let named = move |entry: &&FieldSpan| {
             entry.name_end.wrapping_sub(entry.name_at) as usize == name.len()
-                && entry
-                    .name(buf)
-                    .iter()
-                    .zip(name.as_bytes())
-                    .all(|(own, other)| own == other || own.eq_ignore_ascii_case(other))
+                && eq_ignore_case(entry.name(buf), name.as_bytes())
         };
         self.entries.iter().filter(named).map(move |entry| entry.value(buf))
     }

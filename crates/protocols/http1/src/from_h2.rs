@@ -6,8 +6,9 @@
 //! that only HTTP/2 has (RFC 9113 §8.2, §8.3) are also checked here.
 
 use evenkeel_types::Reason;
+use evenkeel_types::scan::has_control;
 
-use crate::char_class::{NOT_CAPITAL, TOKEN, all_in, classes_of, first_control};
+use crate::char_class::{NOT_CAPITAL, TOKEN, all_in, classes_of};
 use crate::fields::{FieldKind, classify};
 use crate::head_writer::{
     end_head, write_chunked, write_content_length, write_field, write_status_line, write_text,
@@ -186,9 +187,8 @@ pub fn write_response_from_h2<'h, F: Iterator<Item = (&'h [u8], &'h [u8])>>(
             }
             has_length = true;
         }
-        for part in [name, b": "] {
-            out.extend_from_slice(part);
-        }
+        out.extend_from_slice(name);
+        out.extend_from_slice(b": ");
         write_text(out, value);
         out.extend_from_slice(b"\r\n");
     }
@@ -250,7 +250,7 @@ fn push(out: &mut Vec<u8>, name: &[u8], value: &[u8], error: Reason) -> Result<(
 
 fn check(value: &[u8], error: Reason) -> Result<(), Reason> {
     let is_padded = matches!(value, [b' ' | b'\t', ..] | [.., b' ' | b'\t']);
-    if is_padded || first_control(value, 0) < value.len() { Err(error) } else { Ok(()) }
+    if is_padded || has_control(value) { Err(error) } else { Ok(()) }
 }
 
 /// Joins the pieces of a cookie into one field, as HTTP/1 requires.

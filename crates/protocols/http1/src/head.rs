@@ -6,8 +6,8 @@
 //! `request`, `response` and `fields`.
 
 use evenkeel_types::Reason;
+use evenkeel_types::scan::first_control;
 
-use crate::char_class::first_control;
 use crate::fields::{self, FieldSpan, MAX_HEADERS};
 use crate::framing_fields::FieldSummary;
 

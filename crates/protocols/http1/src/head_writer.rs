@@ -1,6 +1,8 @@
 //! Writes heads, by appending to a buffer without any further allocation.
 
-use crate::char_class::{TOKEN, all_in, first_control};
+use evenkeel_types::scan::{first_control, has_control};
+
+use crate::char_class::{TOKEN, all_in};
 
 /// The end of a chunked body without trailers.
 pub const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
@@ -68,10 +70,10 @@ pub fn end_head(out: &mut Vec<u8>) {
 /// Writes text, replacing characters that are not allowed in a line.
 #[inline]
 pub(crate) fn write_text(out: &mut Vec<u8>, text: &[u8]) {
-    if first_control(text, 0) == text.len() {
-        out.extend_from_slice(text);
-    } else {
+    if has_control(text) {
         write_sanitized_text(out, text);
+    } else {
+        out.extend_from_slice(text);
     }
 }
 

@@ -3,6 +3,8 @@
 //! A malformed request resets its stream. The caller decides what the parts of a well-formed one
 //! mean, and whether they are acceptable.
 
+use evenkeel_types::scan::has_control;
+
 use crate::hpack::FieldIter;
 use crate::priority::Priority;
 
@@ -88,20 +90,39 @@ pub fn is_valid_field(name: &[u8], value: &[u8]) -> bool {
         b"" | b"connection" | b"keep-alive" | b"proxy-connection" | b"transfer-encoding"
         | b"upgrade" => false,
         b"te" => value == b"trailers",
-        _ => {
-            all(name, |byte| byte.is_ascii_graphic() && !byte.is_ascii_uppercase() && byte != b':')
-        }
+        _ => is_lower_case_token(name) || name.iter().copied().all(is_name_byte),
     };
     is_allowed && is_valid_value(value)
 }
 
-fn is_valid_value(value: &[u8]) -> bool {
-    all(value, |byte| !matches!(byte, 0 | b'\r' | b'\n'))
+/// Whether a name is a token (RFC 9110 §5.6.2) without capitals, as nearly all are.
+#[inline]
+pub(crate) fn is_lower_case_token(name: &[u8]) -> bool {
+    static IS_ALLOWED: [bool; 256] = {
+        let mut table = [false; 256];
+        let mut byte = 0_u8;
+        while byte.is_ascii() {
+            table[byte as usize] = matches!(
+                byte,
+                b'a'..=b'z' | b'0'..=b'9' | b'!' | b'#'..=b'\'' | b'*' | b'+' | b'-' | b'.' | b'^'..=b'`' | b'|' | b'~'
+            );
+            byte += 1;
+        }
+        table
+    };
+
+    // There is no early exit, since errors are rare.
+    name.iter().fold(!name.is_empty(), |so_far, byte| so_far & IS_ALLOWED[usize::from(*byte)])
 }
 
-/// Has no early exit, so that the compiler can vectorize it.
-fn all(bytes: &[u8], test: impl Fn(u8) -> bool) -> bool {
-    bytes.iter().fold(true, |so_far, byte| so_far & test(*byte))
+/// HTTP/2 allows more in a name than a token does (RFC 9113 §8.2.1).
+fn is_name_byte(byte: u8) -> bool {
+    byte.is_ascii_graphic() && !byte.is_ascii_uppercase() && byte != b':'
+}
+
+/// Only three of the control characters are invalid, but the test for all of them is faster.
+fn is_valid_value(value: &[u8]) -> bool {
+    !has_control(value) || !value.iter().any(|byte| matches!(byte, 0 | b'\r' | b'\n'))
 }
 
 pub(crate) fn parse_decimal(text: &[u8]) -> Option<u64> {

@@ -3,8 +3,10 @@
 //! Each error is a phrase for the operator. Whitespace around a value is tolerated, since servers
 //! send it and the recipient can trim it.
 
+use evenkeel_types::scan::has_control;
+
 use crate::hpack::FieldIter;
-use crate::message::parse_decimal;
+use crate::message::{is_lower_case_token, parse_decimal};
 
 /// What the method of a request means for its response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,36 +63,9 @@ impl<'f> ResponseHead<'f> {
     }
 }
 
-/// Allowed in a field name: a token without capitals.
-const NAME: u8 = 1;
-/// Allowed in a field value: anything but control characters other than HTAB.
-const VALUE: u8 = 2;
-
-static CLASSES: [u8; 256] = {
-    let mut classes = [0; 256];
-    let mut at = 0;
-    while at < classes.len() {
-        classes[at] = match at as u8 {
-            b'a'..=b'z' | b'0'..=b'9' | b'!' | b'#'..=b'\'' | b'*' | b'+' | b'-' | b'.' => {
-                NAME | VALUE
-            }
-            b'^'..=b'`' | b'|' | b'~' => NAME | VALUE,
-            b'\t' | b' '..=b'~' | 0x80.. => VALUE,
-            _ => 0,
-        };
-        at += 1;
-    }
-    classes
-};
-
-/// The classes that all of these bytes are in. It has no early exit, since errors are rare.
-fn classes_of(bytes: &[u8]) -> u8 {
-    bytes.iter().fold(u8::MAX, |so_far, byte| so_far & CLASSES[usize::from(*byte)])
-}
-
 /// Checks a regular field of a head or of trailers.
 pub(super) fn check_field(name: &[u8], value: &[u8]) -> Result<(), &'static str> {
-    if name.is_empty() || classes_of(name) & NAME == 0 {
+    if !is_lower_case_token(name) {
         return Err(match name {
             [b':', ..] => "a pseudo-header field is unknown, repeated or misplaced",
             _ if name.iter().any(u8::is_ascii_uppercase) => {
@@ -99,7 +74,7 @@ pub(super) fn check_field(name: &[u8], value: &[u8]) -> Result<(), &'static str>
             _ => "a field name is invalid",
         });
     }
-    if classes_of(value) & VALUE == 0 {
+    if has_control(value) {
         return Err("a field value has a control character");
     }
     if !is_end_to_end(name, value) {

@@ -3,10 +3,14 @@
 
 use std::collections::VecDeque;
 
+use evenkeel_types::scan::eq_ignore_case;
+
 /// What each field counts besides its name and value, in bytes (§4.1).
 pub(super) const ENTRY_OVERHEAD: usize = 32;
 /// The size of a table unless settings say otherwise, in bytes.
 pub(super) const DEFAULT_TABLE_SIZE: usize = 4096;
+
+const FIRST_DYNAMIC_INDEX: usize = STATIC_TABLE.len() + 1;
 
 /// Appendix A. Indexes count from 1.
 #[rustfmt::skip]
@@ -44,7 +48,7 @@ pub(super) fn find_static_name(name: &[u8]) -> Option<usize> {
     while places != 0 {
         let place = places.trailing_zeros() as usize;
         let known = STATIC_TABLE[place].0.as_bytes();
-        if known.last() == Some(&last) && (known == name || known.eq_ignore_ascii_case(name)) {
+        if known.last() == Some(&last) && eq_ignore_case(known, name) {
             return Some(place);
         }
         places &= places - 1;
@@ -87,20 +91,31 @@ impl DynamicTable {
     }
 
     /// The name and value at this index.
+    #[inline(always)]
     pub(super) fn field(&self, index: usize) -> Option<(&[u8], &[u8])> {
         match STATIC_TABLE.get(index.checked_sub(1)?) {
             Some((name, value)) => Some((name.as_bytes(), value.as_bytes())),
-            None => self.fields.get(index - STATIC_TABLE.len() - 1).map(|entry| self.read(*entry)),
+            None => self.fields.get(index - FIRST_DYNAMIC_INDEX).map(|entry| self.read(*entry)),
         }
     }
 
     /// The index of this field among the recent ones.
     pub(super) fn find(&self, name: &[u8], value: &[u8]) -> Option<usize> {
-        let is_match = |entry: &TableEntry| {
-            (usize::from(entry.value), usize::from(entry.name)) == (value.len(), name.len())
-                && self.read(*entry) == (name, value)
-        };
-        self.fields.iter().position(is_match).map(|place| STATIC_TABLE.len() + 1 + place)
+        let place = self.fields.iter().position(|entry| self.is_entry(*entry, name, value))?;
+        Some(FIRST_DYNAMIC_INDEX + place)
+    }
+
+    /// Whether this field is the recent one with this index.
+    #[inline]
+    pub(super) fn has_at(&self, index: usize, name: &[u8], value: &[u8]) -> bool {
+        let entry = index.checked_sub(FIRST_DYNAMIC_INDEX).and_then(|place| self.fields.get(place));
+        entry.is_some_and(|entry| self.is_entry(*entry, name, value))
+    }
+
+    #[inline(always)]
+    fn is_entry(&self, entry: TableEntry, name: &[u8], value: &[u8]) -> bool {
+        (usize::from(entry.value), usize::from(entry.name)) == (value.len(), name.len())
+            && self.read(entry) == (name, value)
     }
 
     /// Adds a field and evicts old ones. One that does not fit empties the table (§4.4).

@@ -1,5 +1,7 @@
 //! Recognizes event streams, which may be quiet for longer than other responses.
 
+use evenkeel_types::scan::eq_ignore_case;
+
 /// The media types of responses that stay open for further events.
 const EVENT_STREAM_TYPES: [&[u8]; 5] = [
     b"text/event-stream",
@@ -11,6 +13,9 @@ const EVENT_STREAM_TYPES: [&[u8]; 5] = [
 
 /// Whether a media type, with any parameters, is that of an event stream.
 pub(crate) fn is_stream_type(value: &[u8]) -> bool {
-    let name = value.split(|byte| *byte == b';').next().unwrap_or(value).trim_ascii();
-    EVENT_STREAM_TYPES.iter().any(|listed| name.eq_ignore_ascii_case(listed))
+    let value = value.trim_ascii_start();
+    EVENT_STREAM_TYPES.iter().any(|listed| {
+        let Some((name, rest)) = value.split_at_checked(listed.len()) else { return false };
+        matches!(rest.trim_ascii_start(), [] | [b';', ..]) && eq_ignore_case(name, listed)
+    })
 }
