@@ -106,6 +106,7 @@ impl Decoder {
 
 /// Decodes an integer that begins in the last `bits` of the first byte (§5.1). We accept at most 28
 /// bits after that prefix.
+#[inline]
 pub fn decode_integer(block: &mut &[u8], bits: u32) -> Option<usize> {
     let mask = (1 << bits) - 1;
     let mut number = usize::from(*block.split_off_first()?) & mask;

@@ -13,6 +13,8 @@ use super::table::{
 /// once a head has large fields, such as a content security policy.
 const TABLE_SIZE: usize = DEFAULT_TABLE_SIZE / 2;
 const MIN_HUFFMAN_BYTES: usize = 256;
+/// For how many fields of a block the index is remembered.
+const REMEMBERED_FIELDS: usize = 24;
 /// The index of the first `:status` in the static table, and the values there.
 const FIRST_STATUS_INDEX: usize = 8;
 const STATUSES: [u16; 7] = [200, 204, 206, 304, 400, 404, 500];
@@ -27,6 +29,9 @@ pub(crate) struct Encoder {
     is_resized: bool,
     /// The size of the current block's fields that are new to the table.
     added_bytes: usize,
+    /// The index that each field of the last block had, or 0. Most blocks of a connection have the same
+    /// fields in the same order, so this saves the search.
+    last_indexes: [u8; REMEMBERED_FIELDS],
 }
 
 impl Default for Encoder {
@@ -36,6 +41,7 @@ impl Default for Encoder {
             peer_table_size: DEFAULT_TABLE_SIZE,
             is_resized: false,
             added_bytes: 0,
+            last_indexes: [0; REMEMBERED_FIELDS],
         }
     }
 }
@@ -77,7 +83,17 @@ impl Encoder {
         }
 
         self.added_bytes = 0;
-        fields.for_each(|(name, value)| self.field(name, value, status.is_some(), out));
+        fields.enumerate().for_each(|(place, (name, value))| {
+            let guess = self.last_indexes.get(place).copied().map_or(0, usize::from);
+            if self.table.has_at(guess, name, value) {
+                return encode_integer(out, 0x80, 7, guess);
+            }
+
+            let index = self.field(name, value, status.is_some(), out);
+            if let Some(last) = self.last_indexes.get_mut(place) {
+                *last = index.and_then(|index| u8::try_from(index).ok()).unwrap_or(0);
+            }
+        });
     }
 
     /// Whether a new field of this size belongs into the table, which grows if necessary.
@@ -89,10 +105,14 @@ impl Encoder {
         size <= self.table.max_size() * 3 / 4
     }
 
-    fn field(&mut self, name: &[u8], value: &[u8], is_response: bool, out: &mut Vec<u8>) {
-        if let Some(index) = self.table.find(name, value) {
-            return encode_integer(out, 0x80, 7, index);
-        }
+    /// Appends a field, and returns its index if the table had it.
+    fn field(
+        &mut self,
+        name: &[u8],
+        value: &[u8],
+        is_response: bool,
+        out: &mut Vec<u8>,
+    ) -> Option<usize> {
         let known = find_static_name(name);
         let index = known.map_or(0, |place| place + 1);
         match known.map(|place| STATIC_TABLE[place].0) {
@@ -107,6 +127,10 @@ impl Encoder {
             ) => {
                 encode_integer(out, 0, 4, index);
             }
+            _ if let Some(found) = self.table.find(name, value) => {
+                encode_integer(out, 0x80, 7, found);
+                return Some(found);
+            }
             _ if !self.admits(name.len() + value.len() + ENTRY_OVERHEAD) => {
                 encode_integer(out, 0, 4, index);
             }
@@ -120,10 +144,12 @@ impl Encoder {
             out.extend(name.iter().map(u8::to_ascii_lowercase));
         }
         if is_response {
-            return encode_value(out, value);
+            encode_value(out, value);
+        } else {
+            encode_integer(out, 0, 7, value.len());
+            out.extend_from_slice(value);
         }
-        encode_integer(out, 0, 7, value.len());
-        out.extend_from_slice(value);
+        None
     }
 }
 
@@ -143,6 +169,7 @@ pub fn encode_value(out: &mut Vec<u8>, value: &[u8]) {
 }
 
 /// Appends an integer that begins in the last `bits` of a byte whose others are `first` (§5.1).
+#[inline]
 pub fn encode_integer(out: &mut Vec<u8>, first: u8, bits: u32, number: usize) {
     let mask = (1 << bits) - 1;
     out.push(first | number.min(mask) as u8);

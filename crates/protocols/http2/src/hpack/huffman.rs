@@ -84,6 +84,15 @@ pub fn decode(mut coded: &[u8], out: &mut Vec<u8>) -> Option<()> {
                 }
             }
         }
+        if count >= 32
+            && let Some((symbols, length)) = decode_four_short_codes(bits)
+        {
+            out.extend_from_slice(&symbols);
+            bits = bits.wrapping_shl(length);
+            count = count.wrapping_sub(length);
+            continue;
+        }
+
         let (symbol, length) = TABLES.short[(bits >> (64 - FAST_LOOKUP_BITS)) as usize];
         if length > 0
             && let Some(left) = count.checked_sub(length.into())
@@ -106,6 +115,23 @@ pub fn decode(mut coded: &[u8], out: &mut Vec<u8>) -> Option<()> {
         bits <<= length;
         count -= length;
     }
+}
+
+/// The four symbols whose codes are in the highest bits, with the length of those codes, which is at most
+/// 32. `None` if one of the codes is long.
+#[inline(always)]
+fn decode_four_short_codes(mut bits: u64) -> Option<([u8; 4], u32)> {
+    let mut symbols = [0; 4];
+    let mut total = 0_u32;
+    let mut length = 0;
+    for symbol in &mut symbols {
+        (*symbol, length) = TABLES.short[(bits >> (64 - FAST_LOOKUP_BITS)) as usize];
+        bits = bits.wrapping_shl(length.into());
+        total += u32::from(length);
+    }
+
+    // A long code has the length 0, so all later steps have found it again.
+    (length > 0).then_some((symbols, total))
 }
 
 /// The symbol whose code is in the highest bits, with its length.
