@@ -70,8 +70,8 @@ pub(super) struct Service {
     timeout: Duration,
     /// The service gets these as the client sent them.
     credentials: HeaderPatterns,
-    /// It does not get these from the target's head.
-    omitted: Vec<&'static str>,
+    /// It does not get these from the target's head. The index is the length of the names.
+    omitted: Vec<Vec<&'static str>>,
     /// The headers into which rules write the request's path, such as `x-original-url`.
     path_headers: Vec<Box<str>>,
 }
@@ -87,7 +87,11 @@ impl Service {
         let HeaderRules { set, add, .. } = &ctx.policies_or_listeners().request;
         let foreign =
             FOREIGN_HEADERS.into_iter().filter(|name| set.iter().all(|rule| *rule.0 != **name));
-        let omitted = foreign.chain(CONTENT_HEADERS).chain(OWN_HEADERS).collect();
+        let mut omitted: Vec<Vec<&str>> = Vec::new();
+        for name in foreign.chain(CONTENT_HEADERS).chain(OWN_HEADERS) {
+            omitted.resize_with(omitted.len().max(name.len() + 1), Vec::new);
+            omitted[name.len()].push(name);
+        }
         let credentials = credentials.iter().collect();
 
         let with_path = set
@@ -111,10 +115,9 @@ impl Service {
         head.start_request(method, &*self.path);
         let request = ctx.request;
         head.add("host", host);
-        let is_omitted = |own: FieldName<'_>| self.omitted.iter().any(|name| own.is_read_as(name));
-        head.append_if(edited, |name| !is_omitted(name) && !self.credentials.matches(name));
+        head.append_if(edited, |name| !self.is_omitted(name) && !self.credentials.matches(name));
         append_client_fields(&mut head, ctx, &|name| {
-            self.credentials.matches(name) && !is_omitted(name)
+            self.credentials.matches(name) && !self.is_omitted(name)
         });
 
         add_resolved_client(&mut head, ctx);
@@ -125,10 +128,20 @@ impl Service {
             head.add_with(REAL_IP_HEADER, |out| write_ip(out, client));
         }
         head.add(METHOD_HEADER, request.method_text);
-        let query = ctx.target.query.map(|query| format!("?{query}")).unwrap_or_default();
         // The path by which the route was chosen, however it was written.
-        head.add(URI_HEADER, format!("{}{query}", ctx.target.path));
+        head.add_with(URI_HEADER, |out| {
+            out.extend_from_slice(ctx.target.path.as_bytes());
+            if let Some(query) = ctx.target.query {
+                out.push(b'?');
+                out.extend_from_slice(query.as_bytes());
+            }
+        });
         head
+    }
+
+    fn is_omitted(&self, field: FieldName<'_>) -> bool {
+        let similar = self.omitted.get(field.as_bytes().len());
+        similar.is_some_and(|names| names.iter().any(|name| field.is_read_as(name)))
     }
 
     /// A copy of `head` for each other path for which a server may take that of the request. The
