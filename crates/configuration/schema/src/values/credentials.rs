@@ -26,20 +26,26 @@ const HARMLESS_WORDS: [&str; 6] =
 const BEARER: &str = "bearer ";
 
 /// Whether a header, a cookie or a parameter with this name may carry a credential.
-pub fn is_credential_name(name: &str) -> bool {
+#[inline]
+pub fn is_credential_name<N: AsRef<[u8]> + ?Sized>(name: &N) -> bool {
+    has_name_part(name.as_ref()) && has_credential_word(name.as_ref())
+}
+
+fn has_credential_word(name: &[u8]) -> bool {
     // `Access-Control-Allow-Credentials` is only a flag.
-    if !has_name_part(name) || find(name, "access-control-").is_some() {
+    if find(name, "access-control-").is_some() {
         return false;
     }
 
-    let words = name.split(['-', '_', '.']);
-    let mut words =
-        words.filter(|word| !HARMLESS_WORDS.iter().any(|own| word.eq_ignore_ascii_case(own)));
-    words.any(has_name_part)
+    let is_harmless =
+        |word: &[u8]| HARMLESS_WORDS.iter().any(|own| word.eq_ignore_ascii_case(own.as_bytes()));
+    let mut words = name.split(|byte| matches!(byte, b'-' | b'_' | b'.'));
+    words.any(|word| !is_harmless(word) && has_name_part(word))
 }
 
 /// The cache asks this for each header, so the parts are compared only where one of them could begin.
-fn has_name_part(text: &str) -> bool {
+#[inline]
+fn has_name_part(text: &[u8]) -> bool {
     /// For each letter, one bit for each letter that follows it at the beginning of a part.
     const SECOND_LETTERS: [u32; 32] = {
         let mut table = [0; 32];
@@ -52,15 +58,16 @@ fn has_name_part(text: &str) -> bool {
         table
     };
 
-    let text = text.as_bytes();
-    text.windows(2).enumerate().any(|(at, pair)| {
-        let begins_with = |part: &&str| {
-            text[at..]
-                .get(..part.len())
-                .is_some_and(|own| own.eq_ignore_ascii_case(part.as_bytes()))
-        };
-        SECOND_LETTERS[usize::from(pair[0] % 32)] & (1 << (pair[1] % 32)) != 0
-            && NAME_PARTS.iter().any(begins_with)
+    text.array_windows().enumerate().any(|(at, [first, second])| {
+        SECOND_LETTERS[usize::from(first % 32)] & (1 << (second % 32)) != 0
+            && begins_with_name_part(&text[at..])
+    })
+}
+
+#[cold]
+fn begins_with_name_part(text: &[u8]) -> bool {
+    NAME_PARTS.iter().any(|part| {
+        text.get(..part.len()).is_some_and(|own| own.eq_ignore_ascii_case(part.as_bytes()))
     })
 }
 
@@ -77,7 +84,7 @@ pub fn before_credential(text: &str) -> Option<&str> {
     });
 
     let after_name = assignment.map(|(at, _)| at + 1);
-    let after_scheme = find(text, BEARER).map(|at| at + BEARER.len());
+    let after_scheme = find(text.as_bytes(), BEARER).map(|at| at + BEARER.len());
     let end = after_name.into_iter().chain(after_scheme).min()?;
     Some(&text[..end])
 }
@@ -94,8 +101,8 @@ pub fn url_without_credentials(url: &str) -> Cow<'_, str> {
 }
 
 /// Where an ASCII word begins in a text, regardless of case.
-fn find(text: &str, word: &str) -> Option<usize> {
-    text.as_bytes().windows(word.len()).position(|part| part.eq_ignore_ascii_case(word.as_bytes()))
+fn find(text: &[u8], word: &str) -> Option<usize> {
+    text.windows(word.len()).position(|part| part.eq_ignore_ascii_case(word.as_bytes()))
 }
 
 #[cfg(test)]

@@ -2,6 +2,8 @@
 //!
 //! Only names that begin with `evenkeel-` are touched, so the folder may hold other files.
 
+use std::ffi::OsString;
+use std::fmt::Write as _;
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Read as _};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
@@ -21,6 +23,9 @@ pub const OWN_NAMES: [&str; 3] = [JOURNAL, "evenkeel-journal.new", OBJECTS];
 
 const JOURNAL: &str = "evenkeel-journal";
 const OBJECTS: &str = "evenkeel-objects";
+
+/// The longest path of an object within the folder, so that it takes one allocation.
+const MAX_OBJECT_PATH_BYTES: usize = 72;
 
 /// The longest journal, which has room for two million targets.
 const MAX_JOURNAL_BYTES: usize = 64 << 20;
@@ -164,7 +169,11 @@ impl StoreFolder {
     }
 
     fn path(&self, name: ObjectName) -> PathBuf {
-        self.path.join(format!("{OBJECTS}/{:02x}/{name}", shard_of(name.group)))
+        let mut path = OsString::with_capacity(self.path.as_os_str().len() + MAX_OBJECT_PATH_BYTES);
+        path.push(&self.path);
+        // Writing to memory does not fail.
+        let _ = write!(path, "/{OBJECTS}/{:02x}/{name}", shard_of(name.group));
+        path.into()
     }
 }
 

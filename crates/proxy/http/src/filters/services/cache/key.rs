@@ -203,5 +203,5 @@ fn names_node(pair: &[u8]) -> bool {
 
 /// Most cookies identify no user, so they have a rule of their own.
 pub(crate) fn is_credential(name: FieldName<'_>) -> bool {
-    !name.is("cookie") && str::from_utf8(name.as_bytes()).is_ok_and(is_credential_name)
+    !name.is("cookie") && is_credential_name(name.as_bytes())
 }
