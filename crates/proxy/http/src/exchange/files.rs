@@ -130,7 +130,7 @@ impl Exchange<'_> {
         let front_script =
             route.policies.php.as_ref().map(|_| route.policies.front_script().unwrap_or_default());
         let cache = self.shared.state.get::<FileCache>();
-        match cache.get(&request.key) {
+        match cache.get(config, &request.key) {
             Some(cached) => cached,
             None => {
                 // An application has chosen one file, and `a.pdf.gz` beside it may be another user's.

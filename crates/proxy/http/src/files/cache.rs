@@ -53,22 +53,26 @@ struct Entry {
 }
 
 impl FileCache {
-    /// Counts a request, and returns its result if that is cached.
-    pub(crate) fn get(&self, key: &[u8]) -> Option<LookupResult> {
+    /// Counts a request, and returns its result if that needs no disk thread.
+    pub(crate) fn get(&self, config: &StaticFiles, key: &[u8]) -> Option<LookupResult> {
         let mut entries = self.entries.borrow_mut();
+        let mut is_frequent = false;
         if let Some(entry) = entries.get_mut(key) {
             entry.requests = entry.requests.saturating_add(1);
             entry.is_frequent |= entry.requests >= FREQUENT_REQUESTS;
-            return entry.result.clone();
-        }
-
-        if entries.len() < MAX_PATHS {
+            if entry.result.is_some() {
+                return entry.result.clone();
+            }
+            is_frequent = entry.is_frequent;
+        } else if entries.len() < MAX_PATHS {
             entries.insert(key.into(), Entry::default());
         }
-        None
+
+        drop(entries);
+        self.open_known(config, key, is_frequent)
     }
 
-    /// Looks a path up, on a disk thread unless its file is known.
+    /// Looks a path up on a disk thread, or waits for such a look-up.
     pub(crate) async fn load(
         &self,
         config: &Arc<StaticFiles>,
@@ -77,10 +81,6 @@ impl FileCache {
         timeout: Duration,
         worker: &WorkerState,
     ) -> LookupResult {
-        if let Some(result) = self.open_known(config, key) {
-            return result;
-        }
-
         let loading = async {
             let is_busy = self.known.borrow().is_busy();
             if !is_busy {
@@ -89,7 +89,8 @@ impl FileCache {
 
             let pending = self.pending.begin_or_wait(key).await;
             if pending.is_none()
-                && let Some(result) = self.cached(key).or_else(|| self.open_known(config, key))
+                && let Some(result) =
+                    self.cached(key).or_else(|| self.open_known(config, key, self.is_frequent(key)))
             {
                 return result;
             }
@@ -108,8 +109,12 @@ impl FileCache {
         self.entries.borrow().get(key)?.result.clone()
     }
 
-    fn open_known(&self, config: &StaticFiles, key: &[u8]) -> Option<LookupResult> {
-        let is_frequent = self.is_frequent(key);
+    fn open_known(
+        &self,
+        config: &StaticFiles,
+        key: &[u8],
+        is_frequent: bool,
+    ) -> Option<LookupResult> {
         let file = self.known.borrow_mut().open(&config.folder, key, is_frequent)?;
 
         let result = Ok(Rc::new(Found::File(file)));
