@@ -173,7 +173,7 @@ impl Peer {
             }
             _ if work.tunnel.is_some() => self.is_ours(),
             "pen" => work.tcp || work.udp,
-            "nginx" if work.http2_targets => false,
+            "nginx" if work.http2_targets => nginx_has_http2_targets(&self.version) && !work.grpc,
             "haproxy" if work.cache_on_disk || work.regex || work.forward_auth => false,
             // Its built-in compressor has only one level.
             "haproxy" if work.compress.as_ref().is_some_and(|level| level != "fastest") => false,
@@ -281,6 +281,12 @@ fn stream_module(build: &str) -> Option<String> {
     if has("--with-stream") { Some(String::new()) } else { load }
 }
 
+/// Whether nginx has `proxy_http_version 2`, by a version such as `nginx/1.31.1 with OpenSSL 3.6.5`.
+fn nginx_has_http2_targets(version: &str) -> bool {
+    let numbers = version.split(['/', '.', ' ']).skip(1).map_while(|part| part.parse::<u32>().ok());
+    numbers.ge([1, 29, 4])
+}
+
 /// The version of nginx or HAProxy, and that of the TLS library with which it runs.
 fn with_tls_library(printed: &str) -> String {
     let is_about_library =
@@ -371,6 +377,13 @@ pub(crate) mod tests {
         assert_eq!(stream_module("--with-http --with-stream"), Some(String::new()));
         assert_eq!(stream_module("--with-stream_ssl_module"), None);
         assert_eq!(stream_module(""), None);
+    }
+
+    #[test]
+    fn nginx_takes_part_with_http2_targets_from_1_29_4() {
+        let versions =
+            ["nginx/1.22.1", "nginx/1.29.3", "nginx/1.29.4", "nginx/1.31.11 with OpenSSL 3.6.5"];
+        assert_eq!(versions.map(nginx_has_http2_targets), [false, false, true, true]);
     }
 
     #[test]
