@@ -2,8 +2,9 @@
 //! reasons.
 //!
 //! Owns: the product's newtypes and fixed enums with their text forms, the check for unsafe
-//! characters, the text decoder, vectorised [scans](scan) of header fields, size-limited regular expressions, exponential backoff, the sizes
-//! that suit a [`line`](mod@line), and the seeded random generator that sans-I/O crates take as an argument.
+//! characters, the text decoder, vectorised [scans](scan) of header fields, size-limited regular
+//! expressions, exponential backoff, the sizes that suit a [`line`](mod@line), and the seeded random
+//! generator that sans-I/O crates take as an argument.
 //!
 //! Does not know: sockets, clocks, configuration files, HTTP, or any other crate here.
 

@@ -5,6 +5,12 @@ use wide::{CmpEq, CmpGt, i8x16};
 /// The bit that makes an ASCII letter lower case. Digits have it already.
 const LOWER_CASE_BIT: u8 = 0x20;
 
+/// Whether a byte may be part of a token, such as the name of a field (RFC 9110 §5.6.2).
+pub const fn is_token_byte(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric()
+        || matches!(byte, b'!' | b'#'..=b'\'' | b'*' | b'+' | b'-' | b'.' | b'^'..=b'`' | b'|' | b'~')
+}
+
 /// The index of the first byte from `from` on that is not allowed in a line (a control character
 /// other than HTAB, RFC 9110 §5.5), or the length of `buf`.
 #[inline(always)]

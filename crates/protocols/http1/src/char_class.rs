@@ -1,5 +1,7 @@
 //! The character classes of a head.
 
+use evenkeel_types::scan::is_token_byte;
+
 /// RFC 9110 §5.6.2 `tchar`: method and field name characters.
 pub(crate) const TOKEN: u8 = 1;
 /// Allowed in a request target.
@@ -56,9 +58,7 @@ const fn classes() -> [u8; 256] {
     while byte < 0x80 {
         let mut class = if byte.is_ascii_uppercase() { 0 } else { NOT_CAPITAL };
         let alphanumeric = byte.is_ascii_alphanumeric();
-        if alphanumeric
-            || matches!(byte, b'!' | b'#'..=b'\'' | b'*' | b'+' | b'-' | b'.' | b'^'..=b'`' | b'|' | b'~')
-        {
+        if is_token_byte(byte) {
             class |= TOKEN;
         }
         // Browsers leave most punctuation unescaped, so we only reject what parsers are known to
@@ -82,7 +82,18 @@ const fn classes() -> [u8; 256] {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    proptest! {
+        #[test]
+        fn the_first_colon_is_that_of_a_plain_loop(
+            text in prop::collection::vec(prop_oneof![Just(b':'), any::<u8>()], 0..60),
+        ) {
+            prop_assert_eq!(first_colon(&text), text.iter().position(|&b| b == b':'));
+        }
+    }
 
     #[test]
     fn tokens_are_those_of_rfc_9110() {

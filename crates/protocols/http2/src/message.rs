@@ -3,7 +3,7 @@
 //! A malformed request resets its stream. The caller decides what the parts of a well-formed one
 //! mean, and whether they are acceptable.
 
-use evenkeel_types::scan::has_control;
+use evenkeel_types::scan::{has_control, is_token_byte};
 
 use crate::hpack::FieldIter;
 use crate::priority::Priority;
@@ -102,10 +102,7 @@ pub(crate) fn is_lower_case_token(name: &[u8]) -> bool {
         let mut table = [false; 256];
         let mut byte = 0_u8;
         while byte.is_ascii() {
-            table[byte as usize] = matches!(
-                byte,
-                b'a'..=b'z' | b'0'..=b'9' | b'!' | b'#'..=b'\'' | b'*' | b'+' | b'-' | b'.' | b'^'..=b'`' | b'|' | b'~'
-            );
+            table[byte as usize] = is_token_byte(byte) && !byte.is_ascii_uppercase();
             byte += 1;
         }
         table
