@@ -10,6 +10,7 @@ use evenkeel_types::percent::COMPONENT;
 use percent_encoding::utf8_percent_encode;
 
 use crate::message::grpc::GrpcCall;
+use crate::message::lasting_request::LastingRequest;
 use crate::message::request_context::{
     ParseContext, RequestClient, RequestTarget, RouteMatch, scheme,
 };
@@ -27,6 +28,8 @@ pub(crate) struct RequestContext<'r> {
     pub(crate) route_match: RouteMatch,
     /// The index of the pool, if the route has several.
     pub(crate) pool_index: usize,
+    /// The request asks for an upgrade or an event stream.
+    pub(crate) is_lasting: bool,
     /// The request's trace, if known.
     pub(crate) trace: Option<Trace>,
     /// What the groups of the route's regular expression match.
@@ -63,6 +66,7 @@ impl<'r> RequestContext<'r> {
             client,
             route_match,
             pool_index: 0,
+            is_lasting: LastingRequest::applies(request),
             trace,
             groups: OnceCell::new(),
             id: OnceCell::new(),

@@ -19,12 +19,6 @@ use super::target::RequestTarget;
 pub(crate) struct LastingRequest(pub(crate) Rc<[u8]>);
 
 impl LastingRequest {
-    /// `None` unless [`applies`](Self::applies) holds.
-    #[inline]
-    pub(crate) fn of(request: &RequestHead<'_>) -> Option<Self> {
-        Self::applies(request).then(|| Self::copy(request))
-    }
-
     /// Whether the request asks for an upgrade or an event stream.
     #[inline]
     pub(crate) fn applies(request: &RequestHead<'_>) -> bool {
@@ -33,7 +27,7 @@ impl LastingRequest {
     }
 
     #[cold]
-    fn copy(request: &RequestHead<'_>) -> Self {
+    pub(crate) fn copy(request: &RequestHead<'_>) -> Self {
         let RequestHead { method_text, target, host, .. } = request;
         let mut head = format!("{method_text} {target} HTTP/1.1\r\nhost: {host}\r\n").into_bytes();
         for field in request.fields.iter().filter(|field| field.kind != FieldKind::Host) {

@@ -309,7 +309,7 @@ impl ParseContext<'_> {
             trace,
             logged: trace::fields_to_keep(self.log_fields, trace)
                 .map(|fields| logged_request(self.buffers.byte_vec(), &ctx, fields)),
-            lasting: LastingRequest::of(&request),
+            lasting: ctx.is_lasting.then(|| LastingRequest::copy(&request)),
         });
         buffer.consume(taken);
         Ok(())

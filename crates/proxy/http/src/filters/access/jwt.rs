@@ -16,7 +16,6 @@ use super::watch::token::AcceptedToken;
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Phase, RequestContext, Stop,
 };
-use crate::message::lasting_request::LastingRequest;
 use crate::piko;
 
 pub(in crate::filters) fn compile(ctx: &mut CompileContext<'_>) -> Option<Box<dyn Filter>> {
@@ -72,7 +71,7 @@ impl Jwt {
             return Err(Reason::TokenMisdirected);
         }
 
-        if LastingRequest::applies(ctx.request) {
+        if ctx.is_lasting {
             state.insert(ctx.parse_ctx.worker_state, AcceptedToken::new(token));
         }
         Ok(Some(verified))
