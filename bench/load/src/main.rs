@@ -243,13 +243,17 @@ mod tests {
     use crate::report::summary::tests::results;
     use crate::report::table::tests::entry;
 
-    #[test]
-    fn a_failing_row_does_not_lose_the_results_of_other_rows() {
-        let root = TempDir::new();
+    fn copy_of_page(root: &TempDir) -> (Page, std::path::PathBuf) {
         let path = root.path().join(page::PATH);
         fs::create_dir(root.path().join("docs")).unwrap();
         fs::copy(template::workspace_root().join(page::PATH), &path).unwrap();
-        let page = Page::open(root.path(), &[peer("evenkeel")], &[]).unwrap();
+        (Page::open(root.path(), &[peer("evenkeel")], &[]).unwrap(), path)
+    }
+
+    #[test]
+    fn a_failing_row_does_not_lose_the_results_of_other_rows() {
+        let root = TempDir::new();
+        let (page, path) = copy_of_page(&root);
         let ends_with = |name: &str, end: &str| {
             let text = fs::read_to_string(&path).unwrap();
             text.lines().any(|line| line.contains(&format!("(`{name}`)")) && line.ends_with(end))
@@ -274,14 +278,10 @@ mod tests {
 
     #[test]
     fn nothing_is_published_if_the_speed_varies_by_more_than_a_fifth() {
-        let root = TempDir::new();
-        let path = root.path().join(page::PATH);
-        fs::create_dir(root.path().join("docs")).unwrap();
-
         for (last_seconds, is_published) in [(1.19, true), (1.21, false), (0.8, false)] {
-            fs::copy(template::workspace_root().join(page::PATH), &path).unwrap();
+            let root = TempDir::new();
+            let (page, path) = copy_of_page(&root);
             let before = fs::read_to_string(&path).unwrap();
-            let page = Page::open(root.path(), &[peer("evenkeel")], &[]).unwrap();
             let rows = ["http1", "h2"].map(|name| results(name, Vec::new()).row);
             let times = std::cell::RefCell::new(vec![last_seconds, 1.0, 1.0]);
 
@@ -297,10 +297,7 @@ mod tests {
     #[test]
     fn paired_runs_publish_ratios_and_no_times_whatever_the_speed() {
         let root = TempDir::new();
-        let path = root.path().join(page::PATH);
-        fs::create_dir(root.path().join("docs")).unwrap();
-        fs::copy(template::workspace_root().join(page::PATH), &path).unwrap();
-        let page = Page::open(root.path(), &[peer("evenkeel")], &[]).unwrap();
+        let (page, path) = copy_of_page(&root);
         let row = Benchmark { run: RunKind::PairedLoop, ..results("http1", Vec::new()).row };
         let times = std::cell::RefCell::new(vec![0.02, 0.01]);
 

@@ -70,7 +70,7 @@ pub(super) struct Service {
     timeout: Duration,
     /// The service gets these as the client sent them.
     credentials: HeaderPatterns,
-    /// It does not get these from the target's head. The index is the length of the names.
+    /// The fields of the target's head that the service does not get, indexed by the length of their names.
     omitted: Vec<Vec<&'static str>>,
     /// The headers into which rules write the request's path, such as `x-original-url`.
     path_headers: Vec<Box<str>>,
