@@ -38,19 +38,11 @@ pub fn canonical_path(path: &str) -> Result<Cow<'_, str>, Reason> {
 /// finds a dot segment in it.
 #[inline]
 pub fn is_plain_path(path: &[u8]) -> bool {
-    let mut before = b'/';
-    for &byte in path {
-        let is_plain = match BYTE_CLASSES[usize::from(byte)] {
-            ByteClass::Plain => true,
-            ByteClass::Dot => before != b'/' && before != b';',
-            _ => false,
-        };
-        if !is_plain {
-            return false;
-        }
-        before = byte;
-    }
-    true
+    path.iter().enumerate().all(|(at, &byte)| match BYTE_CLASSES[usize::from(byte)] {
+        ByteClass::Plain => true,
+        ByteClass::Dot => !matches!(path[..at], [] | [.., b'/' | b';']),
+        _ => false,
+    })
 }
 
 /// Whether a path has `.` or `..` segments, encoded or not, so that its canonical form names
