@@ -1,4 +1,5 @@
-//! The generator's HTTP/2 connection, with one request at a time. It never repeats a request.
+//! The generator's HTTP/2 connection, with one request at a time. It repeats a request only if a GOAWAY
+//! says that the server has not processed it (RFC 9113 §6.8).
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -47,7 +48,13 @@ impl Http2Client {
         let previous = self.sender.take();
         let exchange = async {
             let mut sender = self.ready_sender(previous).await?;
-            let response = fetch(&mut sender, path).await?;
+            let response = match fetch(&mut sender, path).await {
+                Err(error) if is_unprocessed(&error) => {
+                    sender = self.ready_sender(None).await?;
+                    fetch(&mut sender, path).await?
+                }
+                result => result?,
+            };
             anyhow::Ok((sender, response))
         };
 
@@ -98,4 +105,46 @@ async fn fetch(sender: &mut SendRequest<Bytes>, path: &str) -> Result<Response> 
         response.body.extend_from_slice(&piece);
     }
     Ok(response)
+}
+
+/// `h2` gives the error of a GOAWAY only to the streams after the last one that it names.
+fn is_unprocessed(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<h2::Error>().is_some_and(|error| error.is_go_away() && error.is_remote())
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt, duplex};
+
+    use super::*;
+
+    const SETTINGS: [u8; 9] = [0, 0, 0, 4, 0, 0, 0, 0, 0];
+    const HEADERS: u8 = 1;
+
+    /// The error of stream 1, whose server reads it, sends GOAWAY with this stream, and closes.
+    async fn error_after_goaway(last_stream: u8) -> anyhow::Error {
+        let (client, mut server) = duplex(4096);
+        let (mut sender, connection) = h2::client::handshake(client).await.unwrap();
+        tokio::spawn(connection);
+        tokio::spawn(async move {
+            server.read_exact(&mut [0; 24]).await.unwrap();
+            let mut head = [0; 9];
+            while head[3] != HEADERS {
+                server.read_exact(&mut head).await.unwrap();
+                server.read_exact(&mut vec![0; head[2].into()]).await.unwrap();
+            }
+
+            let goaway = [0, 0, 8, 7, 0, 0, 0, 0, 0, 0, 0, 0, last_stream, 0, 0, 0, 0];
+            server.write_all(&[&SETTINGS[..], &goaway].concat()).await.unwrap();
+            server.shutdown().await.unwrap();
+            server.read_to_end(&mut Vec::new()).await
+        });
+        fetch(&mut sender, "/").await.unwrap_err()
+    }
+
+    #[tokio::test]
+    async fn only_a_request_after_the_last_stream_of_a_goaway_is_unprocessed() {
+        assert!(is_unprocessed(&error_after_goaway(0).await));
+        assert!(!is_unprocessed(&error_after_goaway(1).await));
+    }
 }
