@@ -28,7 +28,8 @@ impl Source {
         self.0.replace(Some(objects)).await.ok_or_else(Error::not_running)
     }
 
-    /// Removes all objects of this source. Requests in progress are finished.
+    /// Removes all objects of this source. Requests in progress are finished, except WebSockets and
+    /// event streams that no other route takes.
     ///
     /// # Errors
     /// The balancer has stopped.

@@ -193,6 +193,42 @@ fn a_websocket_without_a_user_ends_only_when_a_new_rule_rejects_it() {
 }
 
 #[test]
+fn a_websocket_ends_once_no_route_is_left_for_it() {
+    let origin = Origin::start("terminal");
+    let config = |name: &str, path: &str| {
+        let config = Config::http().target(&origin).without_default_pool();
+        config.route(format!("path = '{path}'"), format!("name = '{name}'\npool = 'app'"))
+    };
+    let proxy = start_node(&config("a", "/**"));
+    let mut socket = Browser::new(proxy.web()).open_websocket_with("");
+
+    proxy.reload(config("b", "/"));
+    std::thread::sleep(Duration::from_millis(500));
+    assert!(socket.echoes());
+    proxy.reload(config("b", "/other"));
+    socket.wait_for_close();
+}
+
+#[test]
+fn a_websocket_loses_the_address_that_a_formerly_trusted_proxy_has_reported() {
+    let origin = Origin::start("terminal");
+    let config = |proxies: &str| {
+        let config = Config::http().target(&origin);
+        let config = config.listener(format!("http.trust_forwarded = ['{proxies}']"));
+        config.route("path = '/**'", "pool = 'app'\nallow = ['192.0.2.0/24']")
+    };
+    let proxy = start_node(&config("127.0.0.0/8"));
+    let mut socket =
+        Browser::new(proxy.web()).open_websocket_with("x-forwarded-for: 192.0.2.1\r\n");
+
+    proxy.reload(config("127.0.0.0/16"));
+    std::thread::sleep(Duration::from_millis(500));
+    assert!(socket.echoes());
+    proxy.reload(config("198.51.100.0/24"));
+    socket.wait_for_close();
+}
+
+#[test]
 fn a_new_deny_ends_an_event_stream_and_a_websocket_that_an_upgrade_has_moved() {
     let origin = Origin::start("terminal");
     let events = endless_events();

@@ -181,7 +181,7 @@ pub(crate) async fn patch(
     Ok((kept(&plan, query.save), Json(plan)))
 }
 
-/// Removes a route. Requests in progress are finished.
+/// Removes a route. Requests in progress are finished, except WebSockets and event streams that no other route takes.
 #[cfg_attr(test, utoipa::path(delete, path = "/api/v1/listeners/{listener}/routes/{route}", operation_id = "remove_route", tag = "routes",
     params(
         ("listener" = String, Path, description = "The listener's name"),

@@ -153,11 +153,12 @@ impl SessionWatch {
 
         let mut view = admitted.view.clone();
         worker.refresh(&mut view);
-        if view.config.access.surely_rejects(admitted.live.client.ip()) {
+        let peer = admitted.live.client.ip();
+        if view.config.access.surely_rejects(peer) {
             return Some(Reason::AddressDenied);
         }
-        let current = self.route.current(&view);
-        if let Some(reason) = current.iter().find_map(|route| self.route.rejection(&view, route)) {
+        let current = self.route.current(&view, peer);
+        if let Some(reason) = current.iter().find_map(|route| route.rejection(&view)) {
             return Some(reason);
         }
         if !is_new {

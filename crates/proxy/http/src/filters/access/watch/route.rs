@@ -2,7 +2,7 @@
 //!
 //! The request is looked up again after each change. If it has ended on another route than a lookup finds, as
 //! with `next_route`, that route is followed too, by its label. The request is rejected once one of these
-//! routes has a restriction that it did not have at the start.
+//! routes has a restriction that it did not have at the start, or the lookup finds no route any more.
 
 use std::net::IpAddr;
 
@@ -20,6 +20,7 @@ const RESTRICTIONS: &str = "session.restrictions";
 
 /// A request, with the routes that have admitted it.
 pub(super) struct AdmittedRoute {
+    /// The client's address, which a trusted proxy may have reported.
     client: Option<IpAddr>,
     /// The request, and the restrictions of the route that a lookup found.
     first: Option<(LastingRequest, Restrictions)>,
@@ -31,6 +32,7 @@ pub(super) struct AdmittedRoute {
 /// A route that the request would take now, with the restrictions that it has passed there.
 pub(super) struct CurrentRoute {
     pub(super) route_match: RouteMatch,
+    client: Option<IpAddr>,
     passed: Restrictions,
 }
 
@@ -78,26 +80,30 @@ impl AdmittedRoute {
         }
     }
 
-    /// The request's first and last route, as far as `view` has them.
-    pub(super) fn current(&self, view: &ListenerView) -> Vec<CurrentRoute> {
+    /// The request's first and last route, as far as `view` has them. `peer` is the other end of its connection.
+    pub(super) fn current(&self, view: &ListenerView, peer: Option<IpAddr>) -> Vec<CurrentRoute> {
+        let is_trusted = view.http.settings.trust_forwarded.trusts_peer(peer);
+        let client = if is_trusted { self.client } else { peer };
+
         let mut routes = Vec::new();
         if let Some((request, passed)) = &self.first
-            && let Some(route_match) = request.route(view, self.client)
-            && route_match.plan(view).is_ok()
+            && let Some(route_match) = request.route(view, client)
         {
-            routes.push(CurrentRoute { route_match, passed: *passed });
+            routes.push(CurrentRoute { route_match, client, passed: *passed });
         }
         if let Some((label, passed)) = &self.last
             && let Some(route_match) = by_label(view, label)
         {
-            routes.push(CurrentRoute { route_match, passed: *passed });
+            routes.push(CurrentRoute { route_match, client, passed: *passed });
         }
         routes
     }
+}
 
+impl CurrentRoute {
     /// Why this route would reject the request, whatever credentials it had.
-    pub(super) fn rejection(&self, view: &ListenerView, route: &CurrentRoute) -> Option<Reason> {
-        match Restrictions::of(view, route.route_match, self.client).0 & !route.passed.0 {
+    pub(super) fn rejection(&self, view: &ListenerView) -> Option<Reason> {
+        match Restrictions::of(view, self.route_match, self.client).0 & !self.passed.0 {
             0 => None,
             added if added & Restrictions::DENIED != 0 => Some(Reason::AddressDenied),
             added if added & Restrictions::CLOSED != 0 => Some(Reason::NoRoute),
@@ -111,7 +117,7 @@ impl Restrictions {
     const LOGIN: u8 = 1 << 1;
     const TOKEN: u8 = 1 << 2;
     const FORWARD_AUTH: u8 = 1 << 3;
-    /// The route serves no client.
+    /// The route serves no client, or there is no route.
     const CLOSED: u8 = 1 << 4;
     /// The route rejects the client's address.
     const DENIED: u8 = 1 << 5;
@@ -123,7 +129,8 @@ impl Restrictions {
         let jwt = guards.map_or(listener_jwt, |own| own.tokens(listener_jwt));
         let has_forward_auth = policies.is_some_and(|own| own.subrequests.forward_auth.is_some());
         let action = route_match.plan(view).map(|plan| &plan.action);
-        let is_rejection = matches!(action, Ok(RouteAction::Respond { status: 400..500, .. }));
+        let is_rejection =
+            matches!(action, Ok(RouteAction::Respond { status: 400..500, .. }) | Err(_));
 
         let all = [
             (Self::BASIC_AUTH, guards.is_some_and(|own| own.basic_auth.is_some())),
