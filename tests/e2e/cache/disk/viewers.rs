@@ -304,6 +304,54 @@ fn a_range_with_a_precondition_reaches_the_target_unchanged() {
     assert_eq!(files.take_responses(), [(206, 10)]);
 }
 
+/// The SDKs of S3 send the `ETag` of a `HEAD` with each range.
+#[test]
+fn a_fresh_response_serves_the_preconditions_that_it_meets() {
+    for path in ["/3000/a", "/5000000/a"] {
+        let (files, folder) = (FileServer::start(), TempDir::new());
+        let proxy = start_loaded(on_disk(&files, folder.path(), 64, ""));
+        let part =
+            |tag: &str| get(&proxy, path, &["range: bytes=0-9", &format!("if-match: {tag}")]);
+        get_file(&proxy, path, 0);
+        proxy.admin.assert_idle();
+        files.take_responses();
+        files.set_version(1);
+
+        let stored = part("\"0\"");
+        assert_eq!((stored.status, status(&stored)), (206, "hit".to_owned()));
+        assert_eq!(stored.body, content(path, 0, 0..10));
+        assert_eq!(files.take_responses(), []);
+
+        assert_eq!(part("\"1\"").body, content(path, 1, 0..10));
+        assert_eq!(part("\"2\"").status, 412);
+        assert_eq!(files.take_responses(), [(206, 10), (412, 0)]);
+        assert_eq!(get_file(&proxy, path, 0), "hit", "a wrong precondition evicts nothing");
+    }
+}
+
+#[test]
+fn a_precondition_that_fails_for_a_missing_part_removes_the_stored_version() {
+    // With this header, all requests have credentials, and so the same key.
+    let (path, token) = ("/50000000/a", "private-token: 1");
+    let unsigned = "range: bytes=49999990-\r\nif-match: \"0\"";
+    let signed = format!("{unsigned}\r\nauthorization: GET bytes=49999990-");
+
+    for last_part in [unsigned, &signed] {
+        let (files, folder) = (FileServer::start(), TempDir::new());
+        let keys = "cache.store_despite = 'credentials'";
+        let proxy = start_loaded(on_disk(&files, folder.path(), 128, keys));
+        let head = || send(&proxy, &format!("HEAD {path}"), &[token]).response("HEAD");
+        get(&proxy, path, &[token, "range: bytes=0-9"]);
+        proxy.admin.assert_idle();
+        files.set_version(1);
+        assert_eq!(head().header("etag"), Some("\"0\""));
+
+        assert_eq!(get(&proxy, path, &[token, last_part]).status, 412, "{last_part}");
+        proxy.admin.assert_idle();
+        assert_eq!(head().header("etag"), Some("\"1\""), "{last_part}");
+    }
+}
+
 #[test]
 fn a_signed_range_is_not_denied_after_an_earlier_signed_request() {
     let whole_blocks = "range: bytes=0-2097151\r\nauthorization: GET bytes=0-2097151";

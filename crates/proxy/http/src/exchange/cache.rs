@@ -15,6 +15,7 @@ mod detached;
 mod disk;
 mod fetch;
 mod parts;
+mod precondition;
 mod respond;
 
 use std::cell::Cell;
@@ -48,6 +49,8 @@ pub(super) struct CacheQuery<'q> {
     assigned: Option<TargetId>,
     /// That target is a canary, whose responses are stored apart.
     is_canary: bool,
+    /// The request has `If-Match` or `If-Unmodified-Since`.
+    has_precondition: bool,
     /// The lookup has read the response from the disk.
     is_from_disk: Cell<bool>,
     /// A first response was of no use, so the client's own request is forwarded.
@@ -72,6 +75,7 @@ impl Exchange<'_> {
     ) -> Option<CacheQuery<'q>> {
         self.request.detect_added_connection_auth();
         let request = CacheRequest::of(&self.request.filter_state)?;
+        let has_precondition = request.has_precondition;
         if let Some(detail) = self.bypass_detail(request, pool) {
             self.set_cache_status(CacheStatus::new(CacheResult::Bypass, Some(detail)));
             return None;
@@ -103,6 +107,7 @@ impl Exchange<'_> {
             key,
             assigned,
             is_canary,
+            has_precondition,
             is_from_disk: Cell::new(false),
             is_repeated: Cell::new(false),
         })
@@ -145,6 +150,10 @@ impl Exchange<'_> {
             lookup = self.look_up(&query);
             stored = None;
         }
+        if query.has_precondition {
+            return Box::pin(self.serve_with_precondition(&query, stored, lookup)).await;
+        }
+
         let Some(stored) =
             stored.or_else(|| self.usable_response(&query, &lookup, CacheResult::Hit))
         else {
@@ -163,6 +172,16 @@ impl Exchange<'_> {
     }
 
     /// Freshness is judged at the start of the request, so a response cannot expire while that waits for it.
+    #[inline]
+    fn fresh_response(&self, lookup: &Lookup, result: CacheResult) -> Option<StoredResponse> {
+        let entry = lookup.entry()?;
+        if !entry.freshness.is_fresh(self.started.into_std()) {
+            return None;
+        }
+        StoredResponse::new(entry, CacheStatus::new(result, None))
+    }
+
+    /// A fresh response, or an expired one that may be sent while it is fetched again.
     fn usable_response(
         &self,
         query: &CacheQuery<'_>,
@@ -172,7 +191,7 @@ impl Exchange<'_> {
         let entry = lookup.entry()?;
         let now = self.started.into_std();
         if entry.freshness.is_fresh(now) {
-            return StoredResponse::new(entry, CacheStatus::new(result, None));
+            return self.fresh_response(lookup, result);
         }
 
         // Without a fetch in the background, nothing would renew the response.

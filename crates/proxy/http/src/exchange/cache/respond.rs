@@ -73,6 +73,9 @@ impl Exchange<'_> {
                 Ok(None) => {
                     // With its cursor, the client would count as a reader.
                     drop(cursor);
+                    if query.has_precondition {
+                        return Box::pin(self.forward_for_missing_part(query, &entry)).await;
+                    }
                     return Box::pin(self.serve_again(query)).await;
                 }
                 Err(served) => return served,

@@ -109,6 +109,8 @@ pub(crate) struct CacheRequest {
     pub(crate) privacy: Privacy,
     /// Why it needs no lookup.
     pub(crate) bypass: Option<CacheDetail>,
+    /// It has `If-Match` or `If-Unmodified-Since`.
+    pub(crate) has_precondition: bool,
     /// Set before the response is sent.
     pub(crate) status: Option<CacheStatus>,
     /// Only kept to find the edits of custom filters.
@@ -199,6 +201,7 @@ impl Filter for Cache {
             url,
             privacy: Privacy::default(),
             bypass: bypass_by_kind(ctx, &self.0.config),
+            has_precondition: false,
             status: None,
             client_fields: None,
             written: WrittenFields::default(),
@@ -312,7 +315,7 @@ impl Cache {
             privacy.forbids_storing |= name.is("cache-control") && forbids_storing(field.value);
 
             if name.is("if-match") || name.is("if-unmodified-since") {
-                request.bypass.get_or_insert(CacheDetail::Precondition);
+                request.has_precondition = true;
             } else if name.is("cookie")
                 && has_name(field.value, b";, \t", &self.0.config.session_cookies)
             {
