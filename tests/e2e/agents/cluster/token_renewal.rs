@@ -28,7 +28,7 @@ fn renew_and_move() {
         .map(|number| site.launch(site.config(number, "") + guarded).env("JWT", SECRET).start());
     [&first, &second, &third].iter().for_each(|node| wait_healthy(node, 3));
     // The short token comes by a renewal, so that starting takes none of its time.
-    let file = dir.write("token", &sign(&[SECRET, "600", "shop"]));
+    let file = dir.write("token", &sign(&[SECRET, "600", "shop", "echo"]));
     let config = site.agents_config(&site.tunnels[1], 1, 1);
     let agent = start(config.replace("connect =", &format!("token.file = {file:?}, connect =")));
     wait_agents(&first, 2, &["n1"]);
@@ -40,7 +40,7 @@ fn renew_and_move() {
         assert_eq!(client.reader().bytes(text.len()).unwrap(), text.as_bytes());
     };
     let renew = |seconds: &str, accepted: usize| {
-        fs::rename(dir.write("next", &sign(&[SECRET, seconds, "shop"])), &file).unwrap();
+        fs::rename(dir.write("next", &sign(&[SECRET, seconds, "shop", "echo"])), &file).unwrap();
         wait_until("both tunnels to be renewed", LONG_TIMEOUT, || {
             agent.stderr().matches("has accepted the new token").count() >= accepted
         });

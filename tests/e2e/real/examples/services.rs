@@ -104,10 +104,16 @@ fn discovered_targets_survive_a_registry_outage_and_a_restart() {
     ];
     for listed in [3.0, 0.0] {
         let example = Example::start("registries", &replaced);
-        for pool in pools {
+        for pool in ["app", "api"] {
             example.wait_served(&format!("/{pool}"), pool);
             let stored = dir.path().join(format!("evenkeel/{pool}.targets.json"));
             wait_until("the list to be stored", 3 * WAIT_TIMEOUT, || stored.exists());
+        }
+        // Docker's list is not stored, since another container may get an address.
+        if listed > 0.0 {
+            example.wait_served("/shop", "shop");
+        } else {
+            assert!(example.proxy.admin.targets("shop").is_empty());
         }
         let up = |pool| {
             example.proxy.admin.metric("evenkeel_pool_discovery_up", &[&format!("pool=\"{pool}\"")])

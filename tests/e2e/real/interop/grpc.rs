@@ -136,7 +136,7 @@ fn calls_with_too_much_metadata_get_a_grpc_status() {
     let servers = Servers::start(&python, 1);
     let proxy = start(between(&servers.addresses));
     assert_eq!(
-        call(&python, &proxy, &["metadata", "110x1", "1x20000", "10x5000", "80x1"]),
+        call(&python, &proxy, &["metadata", "110x1", "1x40000", "10x5000", "80x1"]),
         "RESOURCE_EXHAUSTED too-many-headers\nRESOURCE_EXHAUSTED head-too-large\n\
          RESOURCE_EXHAUSTED head-too-large\ns0 hello"
     );
