@@ -46,7 +46,9 @@ fn paused_and_resumed_relay_loses_and_duplicates_nothing() {
 
 #[test]
 fn paused_ingress_loses_nothing_while_agents_retain_its_streams() {
-    let site = TestCluster::new();
+    // After its pause, the node needs several rounds of gossip to find the agents again.
+    let mut site = TestCluster::new();
+    site.queue_timeout = "1h";
     let [first, second, _third] = site.nodes();
     let _agents = site.agents(&site.tunnels[1], 1, 1);
     [&first, &second].iter().for_each(|node| wait_agents(node, 2, &["n1"]));

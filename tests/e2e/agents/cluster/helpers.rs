@@ -24,6 +24,8 @@ pub(super) struct TestCluster {
     pub(super) shop: Origin,
     /// Behind the endpoint `echo`, which the listener `raw` leads to.
     pub(super) echo: ScriptedServer,
+    /// How long a request waits for an agent.
+    pub(super) queue_timeout: &'static str,
 }
 
 impl TestCluster {
@@ -34,6 +36,7 @@ impl TestCluster {
             tunnels: ports(),
             shop: Origin::start("shop"),
             echo: ScriptedServer::start(echo),
+            queue_timeout: "5s",
         }
     }
 
@@ -44,7 +47,8 @@ impl TestCluster {
         let join = if number == 0 { String::new() } else { self.join() };
         let config = Config::http()
             .workers(2)
-            .pool("discover = { agents = 'shop' }\nlimits.queue_timeout = '5s'")
+            .pool("discover = { agents = 'shop' }")
+            .pool(format!("limits.queue_timeout = '{}'", self.queue_timeout))
             .add_listener("raw", "tcp", "echo", "");
         format!(
             "{config}\n[pool.echo]\ndiscover = {{ agents = 'echo' }}\n\
