@@ -229,6 +229,80 @@ fn a_websocket_loses_the_address_that_a_formerly_trusted_proxy_has_reported() {
 }
 
 #[test]
+fn a_websocket_gets_the_address_that_a_newly_trusted_proxy_has_reported() {
+    let origin = Origin::start("terminal");
+    let plain = || Config::http().target(&origin);
+    let proxy = start_node(&plain());
+    let [mut allowed, mut other] = ["192.0.2.1", "198.51.100.1"].map(|address| {
+        Browser::new(proxy.web()).open_websocket_with(&format!("x-forwarded-for: {address}\r\n"))
+    });
+
+    let trusting = plain().listener("http.trust_forwarded = ['127.0.0.0/8']");
+    proxy.reload(trusting.route("path = '/**'", "pool = 'app'\nallow = ['192.0.2.0/24']"));
+    other.wait_for_close();
+    std::thread::sleep(Duration::from_millis(500));
+    assert!(allowed.echoes());
+}
+
+#[test]
+fn a_websocket_keeps_its_address_while_the_list_of_proxies_has_no_content() {
+    let (origin, unreachable) = (Origin::start("terminal"), reserve_port());
+    let config = |proxies: &str| {
+        let config = Config::http().target(&origin);
+        let config = config.listener(format!("http.trust_forwarded = ['{proxies}']"));
+        config.route("path = '/**'", "pool = 'app'\nallow = ['192.0.2.0/24']")
+    };
+    let proxy = start_node(&config("127.0.0.0/8"));
+    let browser = Browser::new(proxy.web());
+    let mut socket = browser.open_websocket_with("x-forwarded-for: 192.0.2.1\r\n");
+
+    proxy.reload(config("list:cdn").append(format!("[list.cdn]\nurl = 'http://{unreachable}/'")));
+    std::thread::sleep(Duration::from_millis(1500));
+    assert!(socket.echoes());
+}
+
+#[test]
+fn a_websocket_ends_only_if_its_route_no_longer_takes_its_kind_of_credentials() {
+    let (origin, dir) = (Origin::start("terminal"), TempDir::new());
+    let passwords = format!("basic_auth.hashes.ben = '{HASH}'");
+    let tokens = format!("jwt.secret.file = {:?}", dir.write("secret", &"a".repeat(32)));
+    let config = |guards: &[&str]| {
+        let keys = format!("pool = 'app'\n{}", guards.join("\n"));
+        Config::http().target(&origin).route("path = '/**'", keys)
+    };
+    let proxy = start_node(&config(&[&passwords]));
+    let browser = Browser::new(proxy.web());
+    let mut earlier = browser.open_websocket_with(&basic("ben", "secret"));
+
+    proxy.reload(config(&[&passwords, &tokens]));
+    let mut later = browser.open_websocket_with(&basic("ben", "secret"));
+    std::thread::sleep(Duration::from_millis(500));
+    assert!(earlier.echoes() && later.echoes());
+
+    proxy.reload(config(&[&tokens]));
+    earlier.wait_for_close();
+    later.wait_for_close();
+}
+
+#[test]
+fn a_websocket_without_a_user_lasts_while_a_login_is_skipped_for_its_address() {
+    let origin = Origin::start("terminal");
+    let plain = || Config::http().target(&origin);
+    let config = |network: &str| {
+        let keys = format!("login.hashes.anna = '{HASH}'\nlogin.skip_from = '{network}'");
+        plain().route("path = '/**'", format!("pool = 'app'\n{keys}"))
+    };
+    let proxy = start_node(&plain());
+    let mut socket = Browser::new(proxy.web()).open_websocket_with("");
+
+    proxy.reload(config("127.0.0.0/8"));
+    std::thread::sleep(Duration::from_millis(500));
+    assert!(socket.echoes());
+    proxy.reload(config("192.0.2.0/24"));
+    socket.wait_for_close();
+}
+
+#[test]
 fn a_new_deny_ends_an_event_stream_and_a_websocket_that_an_upgrade_has_moved() {
     let origin = Origin::start("terminal");
     let events = endless_events();

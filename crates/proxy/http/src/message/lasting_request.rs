@@ -4,7 +4,8 @@ use std::net::IpAddr;
 use std::rc::Rc;
 
 use evenkeel_http1::{
-    FieldKind, HeadLimits, HeaderScratch, ParseProgress, ParseStatus, RequestHead, parse_request,
+    FieldKind, HeadLimits, HeaderScratch, ParseProgress, ParseStatus, RequestHead,
+    forwarded_client, parse_request,
 };
 use evenkeel_state::ListenerView;
 
@@ -39,14 +40,25 @@ impl LastingRequest {
 
     /// The route that `view` has for it. `None` if the listener cannot read its URL.
     pub(crate) fn route(&self, view: &ListenerView, client: Option<IpAddr>) -> Option<RouteMatch> {
+        self.read(|request| {
+            let target = &RequestTarget::of(request, view.http.settings.path).ok()?;
+            Some(find_route(&RouteInput { view, request, target, client, random: 0 }))
+        })
+    }
+
+    /// The client's address according to the proxies that `view` trusts, if its peer is one of them.
+    pub(crate) fn forwarded_ip(&self, view: &ListenerView) -> Option<IpAddr> {
+        let trust = &view.http.settings.trust_forwarded;
+        self.read(|request| forwarded_client(&request.fields, |ip| trust.is_proxy(ip)).ip)
+    }
+
+    fn read<T>(&self, read: impl FnOnce(&RequestHead<'_>) -> Option<T>) -> Option<T> {
         let length = self.0.len();
         let headers = self.0.split(|byte| *byte == b'\n').count();
         let limits = HeadLimits { head_bytes: length, headers, target_bytes: length };
         let (mut progress, mut scratch) = (ParseProgress::default(), HeaderScratch::new());
         let parsed = parse_request(&self.0, &limits, &mut progress, &mut scratch).ok()?;
         let ParseStatus::Complete(request) = &parsed else { return None };
-
-        let target = &RequestTarget::of(request, view.http.settings.path).ok()?;
-        Some(find_route(&RouteInput { view, request, target, client, random: 0 }))
+        read(request)
     }
 }

@@ -27,6 +27,13 @@ impl ForwardedTrust {
         }
     }
 
+    /// Whether a list of proxies has no content yet.
+    pub fn lacks_content(&self) -> bool {
+        let Self::Networks(networks) = self else { return false };
+        let mut groups = networks.iter();
+        groups.any(|group| matches!(group, AddressGroup::List(list) if !list.content.is_known()))
+    }
+
     /// Whether this address in `X-Forwarded-For` is that of another trusted proxy.
     pub fn is_proxy(&self, ip: IpAddr) -> bool {
         let ip = ip.to_canonical();

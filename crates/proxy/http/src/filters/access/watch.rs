@@ -19,7 +19,7 @@ use evenkeel_net::rt::{self, Instant};
 use evenkeel_state::{AdmittedConnection, ListenerView, Worker};
 use evenkeel_types::{HandoverRecord, Reason};
 
-use self::route::AdmittedRoute;
+use self::route::{AdmittedRoute, Scheme};
 use self::token::{AcceptedToken, TokenCheck};
 use super::basic_auth::verified_user;
 use super::login::admitted_proof;
@@ -87,10 +87,9 @@ impl SessionWatch {
     pub(crate) fn new(request: WatchedRequest<'_>, admitted: &AdmittedConnection) -> Self {
         let WatchedRequest { view, route_match, client, lasting, .. } = request;
         let client = client.addr(admitted.live.client).ip();
-        Self {
-            route: AdmittedRoute::new(view, route_match, lasting, client),
-            guard: Guard::of(request),
-        }
+        let guard = Guard::of(request);
+        let scheme = guard.as_ref().map(Guard::scheme);
+        Self { route: AdmittedRoute::new(view, route_match, lasting, client, scheme), guard }
     }
 
     /// Adds the fields for the new process of an upgrade.
@@ -223,6 +222,14 @@ impl Guard {
         };
         let users = &route_match.route(view)?.policies.access_control.basic_auth.as_ref()?.users;
         Some(Self::BasicAuth { user: user.to_owned(), hash: users.hash_of(user)?.to_owned() })
+    }
+
+    fn scheme(&self) -> Scheme {
+        match self {
+            Self::Login(_) => Scheme::Login,
+            Self::BasicAuth { .. } => Scheme::BasicAuth,
+            Self::Token(_) => Scheme::Token,
+        }
     }
 
     fn describe(&self, record: &mut HandoverRecord) {

@@ -136,6 +136,12 @@ impl RouteLogin {
         client.is_some_and(|ip| AddressGroup::any_has(&self.skip_from, ip.to_canonical()))
     }
 
+    /// Like [`is_skipped_for`](Self::is_skipped_for), but also true while a list has no content.
+    pub fn may_be_skipped_for(&self, client: Option<IpAddr>) -> bool {
+        let Some(ip) = client else { return false };
+        self.skip_from.iter().any(|group| group.contains(ip.to_canonical()) != Some(false))
+    }
+
     /// Whether `emails` has this address, or all that this pattern stands for.
     pub(crate) fn lists(&self, address: &str) -> bool {
         let domain = address.find('@').map(|at| &address[at..]);

@@ -36,6 +36,14 @@ pub(super) struct CurrentRoute {
     passed: Restrictions,
 }
 
+/// A kind of credentials, as a bit of [`Restrictions`].
+#[derive(Clone, Copy)]
+pub(super) enum Scheme {
+    BasicAuth = 1,
+    Login = 1 << 1,
+    Token = 1 << 2,
+}
+
 /// A set of the ways in which a route restricts a client.
 #[derive(Clone, Copy)]
 struct Restrictions(u8);
@@ -46,9 +54,11 @@ impl AdmittedRoute {
         taken: RouteMatch,
         request: Option<&LastingRequest>,
         client: Option<IpAddr>,
+        used: Option<Scheme>,
     ) -> Self {
         let found = request.and_then(|request| request.route(view, client));
-        let restrictions = |route_match| Restrictions::of(view, route_match, client);
+        let restrictions =
+            |route_match| Restrictions::of(view, route_match, client).passed_with(used);
         let label = taken.route(view).map_or("", |route| &route.label);
         Self {
             client,
@@ -82,9 +92,7 @@ impl AdmittedRoute {
 
     /// The request's first and last route, as far as `view` has them. `peer` is the other end of its connection.
     pub(super) fn current(&self, view: &ListenerView, peer: Option<IpAddr>) -> Vec<CurrentRoute> {
-        let is_trusted = view.http.settings.trust_forwarded.trusts_peer(peer);
-        let client = if is_trusted { self.client } else { peer };
-
+        let client = self.current_client(view, peer);
         let mut routes = Vec::new();
         if let Some((request, passed)) = &self.first
             && let Some(route_match) = request.route(view, client)
@@ -98,24 +106,46 @@ impl AdmittedRoute {
         }
         routes
     }
+
+    /// The client's address according to the proxies that `view` trusts.
+    fn current_client(&self, view: &ListenerView, peer: Option<IpAddr>) -> Option<IpAddr> {
+        let trust = &view.http.settings.trust_forwarded;
+        if trust.lacks_content() {
+            return self.client;
+        }
+        if !trust.trusts_peer(peer) {
+            return peer;
+        }
+        match &self.first {
+            Some((request, _)) => request.forwarded_ip(view).or(peer),
+            None => self.client,
+        }
+    }
 }
 
 impl CurrentRoute {
     /// Why this route would reject the request, whatever credentials it had.
     pub(super) fn rejection(&self, view: &ListenerView) -> Option<Reason> {
-        match Restrictions::of(view, self.route_match, self.client).0 & !self.passed.0 {
-            0 => None,
-            added if added & Restrictions::DENIED != 0 => Some(Reason::AddressDenied),
-            added if added & Restrictions::CLOSED != 0 => Some(Reason::NoRoute),
-            _ => Some(Reason::LoginRequired),
+        let Restrictions(now) = Restrictions::of(view, self.route_match, self.client);
+        let added = now & !self.passed.0;
+        let schemes = now & Restrictions::SCHEMES;
+        let lacks_scheme = schemes != 0 && schemes & self.passed.0 == 0;
+
+        if added & Restrictions::DENIED != 0 {
+            Some(Reason::AddressDenied)
+        } else if added & Restrictions::CLOSED != 0 {
+            Some(Reason::NoRoute)
+        } else if lacks_scheme || added & Restrictions::FORWARD_AUTH != 0 {
+            Some(Reason::LoginRequired)
+        } else {
+            None
         }
     }
 }
 
 impl Restrictions {
-    const BASIC_AUTH: u8 = 1;
-    const LOGIN: u8 = 1 << 1;
-    const TOKEN: u8 = 1 << 2;
+    /// The route requires credentials of any one of its [`Scheme`]s.
+    const SCHEMES: u8 = Scheme::BasicAuth as u8 | Scheme::Login as u8 | Scheme::Token as u8;
     const FORWARD_AUTH: u8 = 1 << 3;
     /// The route serves no client, or there is no route.
     const CLOSED: u8 = 1 << 4;
@@ -127,20 +157,34 @@ impl Restrictions {
         let guards = policies.map(|own| &own.access_control);
         let listener_jwt = view.config.jwt();
         let jwt = guards.map_or(listener_jwt, |own| own.tokens(listener_jwt));
+        let login = guards.and_then(|own| own.login.as_ref());
         let has_forward_auth = policies.is_some_and(|own| own.subrequests.forward_auth.is_some());
         let action = route_match.plan(view).map(|plan| &plan.action);
         let is_rejection =
             matches!(action, Ok(RouteAction::Respond { status: 400..500, .. }) | Err(_));
 
         let all = [
-            (Self::BASIC_AUTH, guards.is_some_and(|own| own.basic_auth.is_some())),
-            (Self::LOGIN, guards.is_some_and(|own| own.login.is_some())),
-            (Self::TOKEN, jwt.is_some_and(|jwt| !jwt.is_optional)),
+            (Scheme::BasicAuth as u8, guards.is_some_and(|own| own.basic_auth.is_some())),
+            (Scheme::Login as u8, login.is_some()),
+            (Scheme::Token as u8, jwt.is_some_and(|jwt| !jwt.is_optional)),
             (Self::FORWARD_AUTH, has_forward_auth),
             (Self::CLOSED, is_rejection || policies.is_some_and(|own| own.internal)),
             (Self::DENIED, guards.is_some_and(|own| own.access.surely_rejects(client))),
         ];
-        Self(all.into_iter().filter(|(_, is_set)| *is_set).map(|(bit, _)| bit).sum())
+        let bits: u8 = all.into_iter().filter(|(_, is_set)| *is_set).map(|(bit, _)| bit).sum();
+        let needs_no_credentials = login.is_some_and(|login| login.may_be_skipped_for(client));
+        Self(if needs_no_credentials { bits & !Self::SCHEMES } else { bits })
+    }
+
+    /// Keeps only the scheme that the client has used, unless that was for another route.
+    fn passed_with(self, used: Option<Scheme>) -> Self {
+        let schemes = self.0 & Self::SCHEMES;
+        match used {
+            Some(used) if schemes == 0 || schemes & used as u8 != 0 => {
+                Self(self.0 & !Self::SCHEMES | used as u8)
+            }
+            _ => self,
+        }
     }
 }
 
