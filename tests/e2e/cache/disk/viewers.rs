@@ -330,13 +330,14 @@ fn a_fresh_response_serves_the_preconditions_that_it_meets() {
 }
 
 #[test]
-fn a_precondition_that_fails_for_a_missing_part_removes_the_stored_version() {
+fn a_precondition_that_fails_for_an_incomplete_response_removes_it() {
     // With this header, all requests have credentials, and so the same key.
     let (path, token) = ("/50000000/a", "private-token: 1");
     let unsigned = "range: bytes=49999990-\r\nif-match: \"0\"";
     let signed = format!("{unsigned}\r\nauthorization: GET bytes=49999990-");
+    let stored = "range: bytes=0-9\r\nif-match: \"0\"";
 
-    for last_part in [unsigned, &signed] {
+    for part in [unsigned, &signed, stored] {
         let (files, folder) = (FileServer::start(), TempDir::new());
         let keys = "cache.store_despite = 'credentials'";
         let proxy = start_loaded(on_disk(&files, folder.path(), 128, keys));
@@ -346,9 +347,9 @@ fn a_precondition_that_fails_for_a_missing_part_removes_the_stored_version() {
         files.set_version(1);
         assert_eq!(head().header("etag"), Some("\"0\""));
 
-        assert_eq!(get(&proxy, path, &[token, last_part]).status, 412, "{last_part}");
+        assert_eq!(get(&proxy, path, &[token, part]).status, 412, "{part}");
         proxy.admin.assert_idle();
-        assert_eq!(head().header("etag"), Some("\"1\""), "{last_part}");
+        assert_eq!(head().header("etag"), Some("\"1\""), "{part}");
     }
 }
 

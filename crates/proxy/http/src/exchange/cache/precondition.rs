@@ -3,12 +3,15 @@
 //! Clients of object stores read the `ETag` with a `HEAD`, and send it with each range. If only the `HEAD` came
 //! from the cache, every download of a replaced object would fail until the stored response expires. So a fresh
 //! response that meets the precondition is sent. Only the target decides that a precondition fails.
+//!
+//! An incomplete response is not sent: a target that ignores `If-Match` could add ranges of another version.
 
 use std::sync::Arc;
 
-use evenkeel_cache::{CacheDetail, CacheResult, CacheStatus, Entry, Lookup};
+use evenkeel_cache::{Body, CacheDetail, CacheResult, CacheStatus, Entry, Lookup};
 
 use super::CacheQuery;
+use crate::cache::disk::copy::DiskCopy;
 use crate::cache::fill::StoredResponse;
 use crate::exchange::{Exchange, Served};
 use crate::files::conditions::Selection;
@@ -24,12 +27,17 @@ impl Exchange<'_> {
         let stored = from_disk.or_else(|| self.fresh_response(&lookup, CacheResult::Hit));
         drop(lookup);
 
-        match stored {
-            Some(stored) if self.meets_precondition(&stored.entry) => {
-                self.send_stored(stored, query).await
-            }
-            _ => self.forward_precondition(query).await,
+        let Some(stored) = stored.filter(|stored| self.meets_precondition(&stored.entry)) else {
+            return self.forward_precondition(query).await;
+        };
+        if is_complete(&stored.entry.body) {
+            return self.send_stored(stored, query).await;
         }
+
+        // With its cursor, the client would count as a reader.
+        let entry = Arc::clone(&stored.entry);
+        drop(stored);
+        self.forward_for_missing_part(query, &entry).await
     }
 
     /// Forwards the request, since a part of `entry` is missing. A 412 shows that `entry` is outdated.
@@ -55,4 +63,8 @@ impl Exchange<'_> {
         let selection = Selection::of_stored(&self.request.outgoing, &entry.head, 0);
         entry.head.status() == 200 && selection != Selection::PreconditionFailed
     }
+}
+
+fn is_complete(body: &Body) -> bool {
+    body.complete().is_some() || DiskCopy::of(body).is_some_and(|copy| copy.object.is_complete())
 }
