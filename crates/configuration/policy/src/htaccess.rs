@@ -1,5 +1,6 @@
 //! Decides which routes treat what an `.htaccess` keeps from clients as missing.
 
+mod names;
 mod rules;
 
 use std::cell::{Cell, LazyCell, RefCell};
@@ -109,7 +110,7 @@ fn describe(protects: Protects, folder: &str, url: &str) -> String {
     let files = match protects {
         Protects::Everything => "the files",
         Protects::MostFiles => "most files",
-        Protects::Scripts => "the scripts",
+        Protects::NamedScripts | Protects::Scripts => "the scripts",
     };
     format!("{files} in {url} are treated as missing, because {folder}.htaccess denies access")
 }
@@ -131,7 +132,7 @@ impl Searched {
 
             files
                 .into_iter()
-                .filter_map(|(folder, text)| Some((folder, Htaccess::parse(&text).protects?)))
+                .filter_map(|(folder, text)| Some((folder, Htaccess::parse(&text).protects()?)))
                 .collect()
         };
         Rc::clone(self.roots.borrow_mut().entry(root.to_owned()).or_insert_with(search))

@@ -2,11 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_types::Regex;
+use super::names::{lower_case_pattern, may_match_script, regex_of_glob, surely_matches};
 
 /// What an `.htaccess` keeps from clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Protects {
+    /// The scripts whose names match a pattern.
+    NamedScripts,
     Scripts,
     /// Everything but the files that it allows by name.
     MostFiles,
@@ -16,11 +18,13 @@ pub(super) enum Protects {
 /// The access rules in an `.htaccess`, as far as they apply to a whole folder.
 #[derive(Debug, Default)]
 pub struct Htaccess {
-    pub(super) protects: Option<Protects>,
+    protects: Option<Protects>,
     /// It opens its folder again.
     grants_all: bool,
     /// Regular expressions for the names that it allows, in lower case.
     allowed_names: Vec<String>,
+    /// The same for the scripts that it denies.
+    denied_scripts: Vec<String>,
 }
 
 impl Htaccess {
@@ -28,16 +32,24 @@ impl Htaccess {
     /// folder above.
     pub fn denies(&self, name: &str, is_script: bool) -> Option<bool> {
         let name = name.to_ascii_lowercase();
-        let is_allowed = |pattern: &String| {
-            Regex::anywhere(pattern).is_ok_and(|pattern| pattern.matches(name.as_bytes()))
-        };
+        let is_allowed = |pattern: &String| surely_matches(pattern, &name);
+        let is_denied = |pattern: &String| may_match_script(pattern, &name);
         match self.protects {
             Some(Protects::Everything) => Some(true),
             _ if self.allowed_names.iter().any(is_allowed) => Some(false),
             Some(Protects::MostFiles) => Some(true),
             Some(Protects::Scripts) if is_script => Some(true),
+            _ if is_script && self.denied_scripts.iter().any(is_denied) => Some(true),
             _ => self.grants_all.then_some(false),
         }
+    }
+
+    /// What it keeps from clients. Rules that deny only some scripts do not count.
+    pub(super) fn protects(&self) -> Option<Protects> {
+        if self.protects != Some(Protects::NamedScripts) {
+            return self.protects;
+        }
+        (self.denies("file.php", true) == Some(true)).then_some(Protects::Scripts)
     }
 }
 
@@ -66,14 +78,18 @@ impl Htaccess {
     /// Understands the usual ways to close a folder in Apache 2.2 and 2.4.
     pub fn parse(text: &str) -> Self {
         let mut parser = Parser::default();
-        for line in text.to_ascii_lowercase().lines() {
+        for line in lower_case_pattern(text).lines() {
             let line = line.replace(['"', '\'', '>'], " ");
             parser.read(&line.split_whitespace().collect::<Vec<_>>());
         }
 
-        let Parser { found, groups, rules, .. } = parser;
-        let closed = groups.iter().filter(|(_, directives)| directives.closes());
-        let found = closed.fold(found, |found, ((scope, _), _)| found.max(*scope));
+        for ((scope, names), directives) in std::mem::take(&mut parser.groups) {
+            if directives.closes() {
+                parser.close(scope, names);
+            }
+        }
+
+        let Parser { found, rules, .. } = parser;
         let has_exception = !rules.allowed_names.is_empty();
         Self {
             protects: if has_exception { found.min(Some(Protects::MostFiles)) } else { found },
@@ -124,16 +140,37 @@ impl Parser {
                 self.found = self.found.max(Some(Protects::Scripts));
             }
             ["redirectmatch", "403" | "404", pattern] => {
-                self.found = self.found.max(scope.min(scope_of(pattern)));
+                self.forbid(pattern, scope);
             }
             ["rewriterule", pattern, _, flags] if !self.has_condition && is_forbidding(flags) => {
-                self.found = self.found.max(scope.min(scope_of(pattern)));
+                self.forbid(pattern, scope);
             }
             _ => self.read_access_rule(words, scope),
         }
 
         if let [name @ ("rewritecond" | "rewriterule"), ..] = *words {
             self.has_condition = name == "rewritecond";
+        }
+    }
+
+    /// Rejects the paths that match `pattern`, in a section with this `scope`.
+    fn forbid(&mut self, pattern: &str, scope: Option<Protects>) {
+        match scope_of(pattern) {
+            // Only the name of a requested script is known, so a rule about folders is for all scripts.
+            Some(Protects::NamedScripts) if pattern.contains('/') => {
+                let own = pattern.contains("ph").then_some(Protects::Scripts);
+                self.close(scope.min(own), self.names.clone());
+            }
+            own @ Some(Protects::NamedScripts) => self.close(scope.min(own), Some(pattern.into())),
+            own => self.close(scope.min(own), self.names.clone()),
+        }
+    }
+
+    /// Denies access to `scope`. `names` says which scripts are meant, if not all.
+    fn close(&mut self, scope: Option<Protects>, names: Option<String>) {
+        self.found = self.found.max(scope);
+        if scope == Some(Protects::NamedScripts) {
+            self.rules.denied_scripts.extend(names);
         }
     }
 
@@ -209,16 +246,6 @@ impl Directives {
     }
 }
 
-/// Characters other than `*` and `?` stand for themselves.
-fn regex_of_glob(glob: &str) -> String {
-    let parts = glob.bytes().map(|byte| match byte {
-        b'*' => ".*".to_owned(),
-        b'?' => ".".to_owned(),
-        _ => format!(r"\x{byte:02x}"),
-    });
-    format!("^{}$", parts.collect::<String>())
-}
-
 fn scope_of(pattern: &str) -> Option<Protects> {
     if pattern.chars().all(|own| "^$.*+()/".contains(own)) {
         return Some(Protects::Everything);
@@ -226,7 +253,7 @@ fn scope_of(pattern: &str) -> Option<Protects> {
 
     // A pattern for one script, such as `config.php`, begins with its name.
     let is_general = !pattern.trim_start_matches('^').starts_with(char::is_alphanumeric);
-    (is_general && pattern.contains("ph")).then_some(Protects::Scripts)
+    is_general.then_some(Protects::NamedScripts)
 }
 
 fn is_forbidding(flags: &str) -> bool {
@@ -293,7 +320,31 @@ mod tests {
             ("RewriteCond %{HTTP_REFERER} a\nRewriteRule .* - [F]", None),
             ("# Deny from all\nOptions -Indexes\nRequire all granted", None),
         ] {
-            assert_eq!(Htaccess::parse(text).protects, expected, "{text}");
+            assert_eq!(Htaccess::parse(text).protects(), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_denies_only_the_scripts_that_it_matches() {
+        let section = |begin: &str| format!("<{begin}>\nRequire all denied\n</Files>");
+        for (text, denied) in [
+            (section(r"FilesMatch \.(htaccess|ini|phps|sh)$"), "a.phps"),
+            (section(r"FilesMatch ^(wp-config\.php|readme\.html)"), "wp-config.php"),
+            (section("Files *.inc.php"), "db.INC.php"),
+            (section("Files [A-C]*.[pP][hH][pP]"), "b1.php"),
+            (section(r"FilesMatch ^\S+_\S+\.php$"), "a_b.php"),
+            (section(r"FilesMatch ^(?!index\.php$).*\.php$"), "other.php"),
+            (section(r"FilesMatch \.tpl(\.php)?$|^(\.(?!well-known).*|Tag)$"), "a.tpl.php"),
+            (r"RewriteRule \.class\.php$ - [F]".to_owned(), "a.class.php"),
+        ] {
+            let rules = Htaccess::parse(&text);
+            assert_eq!(rules.denies(denied, true), Some(true), "{text}");
+            assert_eq!(rules.denies("index.php", true), None, "{text}");
+        }
+
+        for text in [section(r"FilesMatch (?<=a)\.php$"), r"RedirectMatch 403 /lib/.*\.php$".into()]
+        {
+            assert_eq!(Htaccess::parse(&text).denies("a.php", true), Some(true), "{text}");
         }
     }
 
