@@ -236,8 +236,7 @@ impl ProbeScheduler {
         {
             let Some(spec) = TargetProbeSpec::of(pool, target) else { continue };
             probed.push(target.id);
-            let is_down = matches!(target.health, HealthState::Down { .. });
-            if self.update_target(spec, is_down, is_empty && is_down, now) {
+            if self.update_target(spec, target.health, is_empty, now) {
                 stopped.push(target.id);
             }
         }
@@ -256,15 +255,18 @@ impl ProbeScheduler {
     fn update_target(
         &mut self,
         spec: TargetProbeSpec,
-        is_down: bool,
-        urgent: bool,
+        health: HealthState,
+        is_pool_empty: bool,
         now: Instant,
     ) -> bool {
+        let is_down = matches!(health, HealthState::Down { .. });
+        let is_known = health != HealthState::Unknown;
+        let urgent = is_pool_empty && is_down;
         let id = spec.target;
         let interval = spec.health.interval;
         let Some(entry) = self.targets.get_mut(&id) else {
             self.join(&spec);
-            self.targets.insert(id, ProbedTarget::new(spec, is_down, urgent));
+            self.targets.insert(id, ProbedTarget::new(spec, health, urgent));
             self.update_rate(id);
             self.schedule_soon(id, interval, now);
             return false;
@@ -272,7 +274,9 @@ impl ProbeScheduler {
 
         let same_checks = entry.spec.has_same_checks(&spec);
         let same_addresses = entry.spec.has_same_addresses(&spec);
-        let more_urgent = urgent && !entry.urgent;
+        // An enabled target loses its state, and gets no clients until its next probe.
+        let has_lost_state = std::mem::replace(&mut entry.is_known, is_known) && !is_known;
+        let more_urgent = has_lost_state || (urgent && !entry.urgent);
         // The other targets that are down keep their early probe, in case they are back too.
         entry.urgent = urgent || entry.urgent && !is_down;
         let scheduled = entry.interval();

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_health::HealthState;
 use evenkeel_types::TargetId;
 use tokio::time::Instant;
 
@@ -19,6 +20,8 @@ pub(super) struct ProbedTarget {
     /// The target is down, and its pool has none available.
     pub(super) urgent: bool,
     pub(super) is_down: bool,
+    /// Its health is not [`HealthState::Unknown`].
+    pub(super) is_known: bool,
     /// Whether the latest probe succeeded.
     pub(super) has_passed: Option<bool>,
     /// Whether the latest probe timed out.
@@ -46,12 +49,13 @@ pub(super) enum ProbeState {
 }
 
 impl ProbedTarget {
-    pub(super) fn new(spec: TargetProbeSpec, is_down: bool, urgent: bool) -> Self {
+    pub(super) fn new(spec: TargetProbeSpec, health: HealthState, urgent: bool) -> Self {
         Self {
             spec: Arc::new(spec),
             state: ProbeState::Unscheduled,
             urgent,
-            is_down,
+            is_down: matches!(health, HealthState::Down { .. }),
+            is_known: health != HealthState::Unknown,
             has_passed: None,
             has_timed_out: false,
             has_followed: false,

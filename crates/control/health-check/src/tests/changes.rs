@@ -82,6 +82,23 @@ async fn a_name_is_probed_once_it_has_an_address_and_anew_with_each() {
 }
 
 #[tokio::test]
+async fn a_target_is_probed_at_once_when_its_drain_ends() {
+    let (origin, clock) = (Origin::tcp(), Origin::tcp());
+    let slowly = format!("targets = [\"{}\"]\n[pool.POOL.health]\ninterval = \"1h\"", origin.addr);
+    let harness = Harness::new(&[("p", slowly), ("clock", probed(&[clock.addr.to_string()], ""))]);
+    let is_up = || harness.target("p", 0).status() == TargetStatus::Available;
+    wait_for("the first probe", is_up).await;
+
+    for admin_state in [AdminState::Draining, AdminState::Enabled] {
+        some_probes_of(&clock).await;
+        let edit = TargetEdit { admin_state: Some(admin_state), ..TargetEdit::default() };
+        harness.registry.targets().edit("p", &target(&origin.addr).address, edit).unwrap();
+    }
+    assert_eq!(harness.target("p", 0).status(), TargetStatus::Unknown);
+    wait_for("the second probe", is_up).await;
+}
+
+#[tokio::test]
 async fn disabled_target_is_not_probed_and_keeps_its_state() {
     let clock = Origin::tcp();
     let closed = reserve_port();
