@@ -386,7 +386,7 @@ fn check_prints_what_requests_get() {
 
                 let delivered = browser.delivers(&url.replace("**", "page"));
                 assert_eq!(delivered.is_none(), is_closed, "{line}\n{site}\n{routes:#?}");
-                if is_closed && !hints.contains("the first 10 are shown") {
+                if is_closed {
                     assert!(hints.contains(url), "{url}: {hints}");
                     hinted += 1;
                 }

@@ -103,7 +103,7 @@ pub const MAX_PROBLEMS: usize = 100;
 pub const MAX_PAGE_BYTES: usize = 1 << 20;
 
 /// The most hints reported; further ones are only counted. Every reload repeats them.
-pub const MAX_HINTS: usize = 10;
+pub const MAX_HINTS: usize = 100;
 
 /// The most data workers; more than the CPUs of the largest machines.
 pub const MAX_WORKERS: u64 = 1_024;
