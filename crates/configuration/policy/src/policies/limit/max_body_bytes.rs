@@ -1,6 +1,6 @@
 //! `max_body_bytes`: the largest request body.
 
-use crate::model::description::{Combination, Comparison, Policy, Role, fill, lacks};
+use crate::model::description::{Combination, Comparison, Policy, Role, fill};
 use crate::route_keys::Policies;
 
 /// A route's own limit replaces that of its site, for example to allow uploads.
@@ -16,10 +16,8 @@ impl Policy for MaxBodyBytes {
     }
 
     fn is_weaker(&self, Comparison { taken, other, .. }: Comparison<'_>) -> bool {
-        lacks(
-            taken.access_control.max_body_bytes.as_ref(),
-            other.access_control.max_body_bytes.as_ref(),
-        )
+        let Some(limit) = other.access_control.max_body_bytes else { return false };
+        taken.access_control.max_body_bytes.is_none_or(|own| own > limit)
     }
 
     fn inherit(&self, route: &mut Policies, site: &Policies) {
