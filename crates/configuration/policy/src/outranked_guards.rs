@@ -137,10 +137,18 @@ impl OutrankedGuards {
                 None => routes.pool == Some(pool),
             })
         };
+        self.pairs_if(routes, &has_same_pool)
+    }
 
+    /// The same, if `shares` says which pools have a target in common.
+    pub(crate) fn pairs_if(
+        &self,
+        routes: RouteSet<'_>,
+        shares: SharesTarget<'_>,
+    ) -> Vec<(usize, usize)> {
         let mut pairs = Vec::new();
         for (route, guards) in &self.by_route {
-            let alike = guards.iter().filter(|one| one.leads_like(*route, routes, &has_same_pool));
+            let alike = guards.iter().filter(|one| one.leads_like(*route, routes, shares));
             // A regular expression does not show whether it matches any path of the other route.
             let has_path = routes.routes[*route].when.path.is_some();
             let alike = alike.filter(|one| {

@@ -11,7 +11,8 @@ use evenkeel_schema::read::ReadContext;
 /// has one entry per route.
 pub(crate) fn hint(cx: &ReadContext<'_>, set: RouteSet<'_>, positions: &[Position]) {
     let routes = set.routes;
-    let in_force = OutrankedGuards::new(routes).pairs(set);
+    let outranked = OutrankedGuards::new(routes);
+    let in_force = outranked.pairs(set);
     for &(route, guard) in &in_force {
         if routes[route].policies.serve_guarded.is_none() {
             let message = format!(
@@ -33,8 +34,13 @@ pub(crate) fn hint(cx: &ReadContext<'_>, set: RouteSet<'_>, positions: &[Positio
             && routes[taken].policies.serve_guarded != Some(true)
             && !skipped(guard, taken).is_empty()
     };
+    // Targets can change at run time, so only the proxy knows whether two pools have one in common.
+    let has_pool = |index: usize| routes[index].action.pools().next().is_some();
+    let may_share = |one, other: Option<usize>| has_pool(one) && other.is_none_or(has_pool);
+    let possible = outranked.pairs_if(set, &may_share);
+
     for (guard, taken) in shadowed_routes(&whens, guarded, matters) {
-        let message = format!(
+        let mut message = format!(
             "route {:?} is shadowed by route {:?}: requests that match both skip its `{}`",
             routes[guard].shown_label(),
             routes[taken].shown_label(),
@@ -44,7 +50,11 @@ pub(crate) fn hint(cx: &ReadContext<'_>, set: RouteSet<'_>, positions: &[Positio
             None => "add order = 1 to this route, so that it comes first",
             Some(_) => "give this route a lower `order` than the route that shadows it",
         };
-        let advice = format!("{first}; or add a route with the conditions of both");
+        let mut advice = format!("{first}; or add a route with the conditions of both");
+        if possible.binary_search(&(taken, guard)).is_ok() {
+            message.push_str(", unless the two pools have a target in common");
+            advice.push_str("; or set serve_guarded = true on the other route to serve them");
+        }
         cx.hint(&positions[guard], message, advice);
     }
 }

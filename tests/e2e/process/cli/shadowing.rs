@@ -58,6 +58,31 @@ fn check_and_explain_show_a_guard_that_loses_to_a_host_route() {
 }
 
 #[test]
+fn check_says_that_a_guard_applies_to_another_pool_with_the_same_target() {
+    let routes = admin_route("pool = 'app'\nallow = '10.0.0.0/8'")
+        + &HOST_ROUTE.replace("'app'", "'other'")
+        + "\n[pool.other]\ntargets = ['127.0.0.1:1']";
+    let hints = run_on(&routes, "check", &[]).stderr;
+    assert!(hints.contains("`allow`, unless the two pools have a target in common"), "{hints}");
+    assert!(hints.contains("serve_guarded = true"), "{hints}");
+}
+
+#[test]
+fn a_route_that_raises_the_body_limit_leaves_other_spellings_of_its_path_alone() {
+    let routes = |wide: u32, narrow: u32| {
+        format!(
+            "[[listener.web.route]]\nwhen.path = '/**'\npool = 'app'\nmax_body_bytes = {wide}\n\
+             [[listener.web.route]]\nwhen.path = '/upload'\npool = 'app'\nmax_body_bytes = {narrow}"
+        )
+    };
+    let is_rejected = |routes: String| {
+        run_on(&routes, "explain", &["http://shop.test:8080/upload/"]).stdout.contains("bad-target")
+    };
+    assert!(!is_rejected(routes(100, 1000)));
+    assert!(is_rejected(routes(1000, 100)));
+}
+
+#[test]
 fn the_advice_for_a_shadowed_guard_works() {
     let forbidden = "respond.status = 403";
     for routes in [
