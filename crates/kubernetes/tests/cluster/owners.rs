@@ -32,7 +32,7 @@ pub(crate) fn steps(cluster: &Cluster, leader: &Evenkeel) {
 
     // Without permission for its record, a replica goes on with the owners that it knows.
     follower.reload(cluster.config(1).replace("lease = \"edge/evenkeel", "lease = \"edge/other"));
-    follower.wait_stderr("owners of hosts cannot be kept", TIMEOUT).unwrap();
+    follower.wait_stderr("owners of hosts cannot be read", TIMEOUT).unwrap();
     claim("edge/late", "late.test");
     expect(81, &[("late.test/", "301 https://new.test/edge/late"), ("owned.test/", &of_owner)]);
     drop(follower);
