@@ -38,13 +38,15 @@ pub(crate) async fn run(mut client: Client, source: ContributionSource) {
     let kubeconfig = |config: &Config| {
         config.kubernetes.as_ref().and_then(|settings| settings.kubeconfig.clone())
     };
-    let mut owners = Arc::default();
+    let mut owners = None;
     while !source.is_stopping() {
         let config = source.config();
-        let mut controller = Controller::new(&client, &source, Arc::clone(&config), owners);
+        let mut controller = Controller::new(&client, &source, Arc::clone(&config), owners.clone());
         controller.run(&client).await;
 
-        owners = controller.owners;
+        if controller.writer.is_some() && controller.translation.is_some() {
+            owners = Some(controller.owners);
+        }
         if let Some(writer) = controller.writer {
             writer.lease.release().await;
         }
@@ -79,7 +81,7 @@ struct Controller<'s> {
     objects: Objects,
     /// Nothing is contributed before all lists are complete.
     unlisted: BTreeSet<Scope>,
-    /// Nor before the stored owners are read.
+    /// Nor before the stored owners are read, unless they are known from before a reload.
     awaits_owners: bool,
     /// Those of the last translation, which outlast a reload.
     owners: Arc<Owners>,
@@ -102,7 +104,7 @@ impl<'s> Controller<'s> {
         client: &Client,
         source: &'s ContributionSource,
         config: Arc<Config>,
-        owners: Arc<Owners>,
+        owners: Option<Arc<Owners>>,
     ) -> Self {
         let settings = config.kubernetes.as_deref();
         let has_status = |settings: &&Kubernetes| {
@@ -121,8 +123,8 @@ impl<'s> Controller<'s> {
             source,
             objects: initial_objects(),
             unlisted: watches::scopes(&config),
-            awaits_owners: writer.is_some(),
-            owners,
+            awaits_owners: writer.is_some() && owners.is_none(),
+            owners: owners.unwrap_or_default(),
             proposals: watch::Sender::default(),
             api_versions: HashMap::new(),
             zone: settings.and_then(|settings| settings.zone.clone()),
