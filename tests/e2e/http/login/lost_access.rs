@@ -369,8 +369,54 @@ fn a_websocket_stays_subject_to_the_route_that_has_handed_it_over() {
     assert!(anna.echoes());
 }
 
+#[test]
+fn a_websocket_ends_when_one_of_its_two_routes_loses_its_user() {
+    let (origin, folder) = (Origin::start("terminal"), TempDir::new());
+    let config = |[first, last]: [&str; 2]| {
+        let keys = format!(
+            "files.root = {:?}\nnext_route.404 = 'app'\nbasic_auth.hashes.{first} = '{HASH}'",
+            folder.path()
+        );
+        let config = Config::http().target(&origin).route("path = '/**'", keys);
+        let keys = format!("name = 'app'\npool = 'app'\nbasic_auth.hashes.{last} = '{HASH}'");
+        config.route("handed_over = true", keys)
+    };
+
+    for users in [["anna", "ben"], ["ben", "anna"]] {
+        let proxy = start_node(&config(["ben", "ben"]));
+        let mut ben = Browser::new(proxy.web()).open_websocket_with(&basic("ben", "secret"));
+        proxy.reload(config(users));
+        ben.wait_for_close();
+    }
+}
+
 fn bearer_field(token: &str) -> String {
     format!("authorization: Bearer {token}\r\n")
+}
+
+#[test]
+#[ignore = "needs python3"]
+fn a_websocket_ends_when_one_of_its_two_routes_gets_another_key() {
+    need!("python3");
+    let (origin, dir, folder) = (Origin::start("terminal"), TempDir::new(), TempDir::new());
+    let [old, new] = ["a", "b"].map(|name| dir.write(name, &name.repeat(32)));
+    let config = |last: &std::path::Path| {
+        let root = folder.path();
+        let keys =
+            format!("files.root = {root:?}\nnext_route.404 = 'app'\njwt.secret.file = {old:?}");
+        let config = Config::http().target(&origin).route("path = '/**'", keys);
+        config.route(
+            "handed_over = true",
+            format!("name = 'app'\npool = 'app'\njwt.secret.file = {last:?}"),
+        )
+    };
+    let proxy = start_node(&config(&old));
+    let token = sign(&"a".repeat(32), None, json!({ "sub": "anna" }));
+    let mut socket = Browser::new(proxy.web()).open_websocket_with(&bearer_field(&token));
+    assert!(socket.echoes());
+
+    proxy.reload(config(&new));
+    socket.wait_for_close();
 }
 
 #[test]

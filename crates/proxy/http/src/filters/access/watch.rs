@@ -177,7 +177,10 @@ impl SessionWatch {
                 None
             }
             Guard::BasicAuth { user, hash } => {
-                has_lost_password(&routes, user, hash).then_some(Reason::CredentialsRefused)
+                // A request that is handed over passes the guards of both routes.
+                let is_removed = is_known && routes.iter().any(|route| lacks_user(route, user));
+                let is_refused = is_removed || has_lost_password(&routes, user, hash);
+                is_refused.then_some(Reason::CredentialsRefused)
             }
             Guard::Login(proof) => {
                 let logins = routes.iter().filter_map(|route| {
@@ -354,6 +357,11 @@ impl RenewedSession {
 
 fn admits(rules: &RouteLogin, session: &Session) -> bool {
     matches!(rules.admit(session), Admission::Admitted(_))
+}
+
+fn lacks_user(route: &Route, user: &str) -> bool {
+    let guard = route.policies.access_control.basic_auth.as_ref();
+    guard.is_some_and(|guard| guard.users.hash_of(user).is_none())
 }
 
 /// Whether some of the routes have `basic_auth`, and none of those has this password for the user.

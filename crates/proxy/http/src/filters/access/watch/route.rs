@@ -158,15 +158,19 @@ impl Restrictions {
         let listener_jwt = view.config.jwt();
         let jwt = guards.map_or(listener_jwt, |own| own.tokens(listener_jwt));
         let login = guards.and_then(|own| own.login.as_ref());
+        let has_passwords = guards.is_some_and(|own| own.basic_auth.is_some());
+        // Beside another scheme, an optional token is an alternative.
+        let takes_tokens =
+            jwt.is_some_and(|jwt| !jwt.is_optional || has_passwords || login.is_some());
         let has_forward_auth = policies.is_some_and(|own| own.subrequests.forward_auth.is_some());
         let action = route_match.plan(view).map(|plan| &plan.action);
         let is_rejection =
             matches!(action, Ok(RouteAction::Respond { status: 400..500, .. }) | Err(_));
 
         let all = [
-            (Scheme::BasicAuth as u8, guards.is_some_and(|own| own.basic_auth.is_some())),
+            (Scheme::BasicAuth as u8, has_passwords),
             (Scheme::Login as u8, login.is_some()),
-            (Scheme::Token as u8, jwt.is_some_and(|jwt| !jwt.is_optional)),
+            (Scheme::Token as u8, takes_tokens),
             (Self::FORWARD_AUTH, has_forward_auth),
             (Self::CLOSED, is_rejection || policies.is_some_and(|own| own.internal)),
             (Self::DENIED, guards.is_some_and(|own| own.access.surely_rejects(client))),

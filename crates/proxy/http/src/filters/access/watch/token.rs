@@ -25,6 +25,8 @@ pub(super) struct TokenCheck {
     verifiers: Vec<Arc<TokenVerifier>>,
     /// The version of each verifier's keys at the last check.
     checked_keys: Vec<Option<u64>>,
+    /// How many verifiers have rejected the token at the first check, since they are for another token.
+    first_rejections: Option<usize>,
 }
 
 impl AcceptedToken {
@@ -54,7 +56,8 @@ impl TokenCheck {
 
         // Unchanged rules keep their verifier, so most reloads check no signature.
         if !verifiers.iter().map(Arc::as_ptr).eq(self.verifiers.iter().map(Arc::as_ptr)) {
-            *self = Self { verifiers, checked_keys: Vec::new() };
+            self.verifiers = verifiers;
+            self.checked_keys.clear();
         }
     }
 
@@ -67,6 +70,9 @@ impl TokenCheck {
         self.checked_keys = keys.collect();
 
         let accepted = Duration::from_secs(token.accepted_s);
-        self.verifiers.iter().all(|verifier| verifier.has_revoked(&token.text, accepted))
+        let verifiers = self.verifiers.iter();
+        let rejections = verifiers.filter(|own| own.has_revoked(&token.text, accepted)).count();
+        let first_rejections = *self.first_rejections.get_or_insert(rejections);
+        rejections > first_rejections || (rejections > 0 && rejections == self.verifiers.len())
     }
 }
