@@ -53,7 +53,12 @@ impl Route {
     }
 
     fn guards_missing_in(&self, taken: &Policies) -> Vec<&'static str> {
-        let comparison = Comparison { taken, other: &self.policies, listener_jwt: None };
+        let comparison = Comparison {
+            taken,
+            other: &self.policies,
+            listener_jwt: None,
+            listener_body_bytes: None,
+        };
         let mut missing = Vec::new();
         if self.action.rejects_all() {
             missing.push(ROUTE.respond.name());

@@ -27,6 +27,8 @@ pub struct RouteSet<'l> {
     pub pool: Option<&'l PoolName>,
     /// The tokens that the listener requires.
     pub jwt: Option<&'l Arc<Jwt>>,
+    /// The listener's limit for request bodies.
+    pub max_body_bytes: Option<u64>,
     /// The listener's own policies, if it is for HTTP.
     pub policies: Option<&'l Policies>,
 }
@@ -288,7 +290,12 @@ impl RouteSet<'_> {
         taken: &'p Policies,
         other: &'p Policies,
     ) -> Comparison<'p> {
-        Comparison { taken, other, listener_jwt: self.jwt }
+        Comparison {
+            taken,
+            other,
+            listener_jwt: self.jwt,
+            listener_body_bytes: self.max_body_bytes,
+        }
     }
 }
 

@@ -82,7 +82,13 @@ pub fn read_with_rules(
         table::mark_sites(&mut routes);
         crate::htaccess::exempt(first.cx, &mut routes);
         hints::hint(first.cx, &routes, &positions, jwt);
-        let set = RouteSet { routes: &routes, pool: listener.pool, jwt, policies: None };
+        let set = RouteSet {
+            routes: &routes,
+            pool: listener.pool,
+            jwt,
+            max_body_bytes: None,
+            policies: None,
+        };
         shadowing::hint(first.cx, set, &positions);
         crate::htaccess::hint(first.cx, &routes, &positions);
         removed_limit_keys::hint(first.cx, &routes, &positions, listener);

@@ -80,6 +80,15 @@ fn a_route_that_raises_the_body_limit_leaves_other_spellings_of_its_path_alone()
     };
     assert!(!is_rejected(routes(100, 1000)));
     assert!(is_rejected(routes(1000, 100)));
+
+    let of_listener = |wide: u32, narrow: u32| {
+        format!(
+            "http.max_body_bytes = {wide}\n\
+             [[listener.web.route]]\nwhen.path = '/upload'\npool = 'app'\nmax_body_bytes = {narrow}"
+        )
+    };
+    assert!(!is_rejected(of_listener(100, 1000)));
+    assert!(is_rejected(of_listener(1000, 100)));
 }
 
 #[test]

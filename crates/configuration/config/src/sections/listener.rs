@@ -244,7 +244,14 @@ impl Listener {
     #[inline]
     pub fn route_set(&self) -> RouteSet<'_> {
         let policies = self.http().map(|http| &http.policies);
-        RouteSet { routes: self.routes(), pool: self.pool(), jwt: self.jwt(), policies }
+        let max_body_bytes = self.http().and_then(|http| http.settings.max_body_bytes);
+        RouteSet {
+            routes: self.routes(),
+            pool: self.pool(),
+            jwt: self.jwt(),
+            max_body_bytes,
+            policies,
+        }
     }
 
     /// Whether it asks clients for a certificate, and admits those without one too.

@@ -231,6 +231,7 @@ impl EndpointGuards {
             taken: taken.route.map_or(&self.no_policies, |route| &route.policies),
             other: &guard.route.policies,
             listener_jwt: if is_same_listener { taken.routes.jwt } else { None },
+            listener_body_bytes: None,
         })
     }
 }

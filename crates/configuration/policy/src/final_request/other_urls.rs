@@ -285,7 +285,13 @@ impl<'s> Site<'s> {
             client_path: Some(&url.path),
         };
 
-        let routes = RouteSet { routes: &self.routes, pool: None, jwt: self.jwt, policies: None };
+        let routes = RouteSet {
+            routes: &self.routes,
+            pool: None,
+            jwt: self.jwt,
+            max_body_bytes: None,
+            policies: None,
+        };
         let routed = RoutedRequest {
             routes,
             table: &self.table,

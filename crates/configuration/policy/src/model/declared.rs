@@ -60,7 +60,12 @@ impl Policies {
 
     /// Whether a script or a filter among them could reject a request.
     pub fn may_reject_by_code(&self) -> bool {
-        let comparison = Comparison { taken: &Self::default(), other: self, listener_jwt: None };
+        let comparison = Comparison {
+            taken: &Self::default(),
+            other: self,
+            listener_jwt: None,
+            listener_body_bytes: None,
+        };
         self.effective(None).has_custom_guard() && comparison.lacks_guard_against(None)
     }
 

@@ -101,6 +101,8 @@ pub(crate) struct Comparison<'p> {
     pub other: &'p Policies,
     /// The tokens that their listener requires, if those are to count.
     pub(crate) listener_jwt: Option<&'p Arc<Jwt>>,
+    /// The same for its limit for request bodies.
+    pub(crate) listener_body_bytes: Option<u64>,
 }
 
 /// The rules of one key of a route. A `route` of the type [`Table`] has the keys as they are written.

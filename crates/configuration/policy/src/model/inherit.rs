@@ -112,7 +112,8 @@ pub(crate) fn complete(own: &Policies, site: &Policies, route: &TableReader<'_>)
         }
     }
 
-    let comparison = Comparison { taken: &all, other: site, listener_jwt: None };
+    let comparison =
+        Comparison { taken: &all, other: site, listener_jwt: None, listener_body_bytes: None };
     for Entry { key, policy } in POLICIES.iter().filter(|entry| entry.policy.role() == Role::Guard)
     {
         if let Some(replacing) = policy.replacing_key(key.name, written, comparison) {

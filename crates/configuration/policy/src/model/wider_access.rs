@@ -37,7 +37,8 @@ impl Effective<'_> {
     pub fn wider_access(self, new: Effective<'_>) -> Vec<GuardChange> {
         let old = self.with_listener_tokens();
         let new = new.with_listener_tokens();
-        let comparison = Comparison { taken: &new, other: &old, listener_jwt: None };
+        let comparison =
+            Comparison { taken: &new, other: &old, listener_jwt: None, listener_body_bytes: None };
 
         // A client needs to pass only one of the guards that verify credentials.
         let verifying = || POLICIES.iter().filter(|entry| verifies_credentials(entry.policy));

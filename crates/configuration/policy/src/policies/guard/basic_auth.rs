@@ -21,7 +21,7 @@ impl Policy for BasicAuthPolicy {
         policies.access_control.basic_auth.is_some()
     }
 
-    fn is_weaker(&self, Comparison { taken, other, listener_jwt }: Comparison<'_>) -> bool {
+    fn is_weaker(&self, Comparison { taken, other, listener_jwt, .. }: Comparison<'_>) -> bool {
         let [taken, other] = [taken, other].map(|policies| &policies.access_control);
         let Some(wanted) = &other.basic_auth else { return false };
 

@@ -22,7 +22,7 @@ impl Policy for JwtPolicy {
         policies.access_control.jwt.own().is_some()
     }
 
-    fn is_weaker(&self, Comparison { taken, other, listener_jwt }: Comparison<'_>) -> bool {
+    fn is_weaker(&self, Comparison { taken, other, listener_jwt, .. }: Comparison<'_>) -> bool {
         let [taken, other] = [taken, other].map(|policies| &policies.access_control);
         let Some(wanted) = other.tokens(listener_jwt) else { return false };
 

@@ -111,7 +111,7 @@ impl Policy for LoginPolicy {
     }
 }
 
-fn has_weaker_rules(Comparison { taken, other, listener_jwt }: Comparison<'_>) -> bool {
+fn has_weaker_rules(Comparison { taken, other, listener_jwt, .. }: Comparison<'_>) -> bool {
     let [taken, other] = [taken, other].map(|policies| &policies.access_control);
     let Some(wanted) = &other.login else { return false };
 

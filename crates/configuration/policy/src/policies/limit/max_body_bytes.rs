@@ -15,9 +15,12 @@ impl Policy for MaxBodyBytes {
         policies.access_control.max_body_bytes.is_some()
     }
 
-    fn is_weaker(&self, Comparison { taken, other, .. }: Comparison<'_>) -> bool {
+    fn is_weaker(
+        &self,
+        Comparison { taken, other, listener_body_bytes, .. }: Comparison<'_>,
+    ) -> bool {
         let Some(limit) = other.access_control.max_body_bytes else { return false };
-        taken.access_control.max_body_bytes.is_none_or(|own| own > limit)
+        taken.access_control.max_body_bytes.or(listener_body_bytes).is_none_or(|own| own > limit)
     }
 
     fn inherit(&self, route: &mut Policies, site: &Policies) {
