@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use evenkeel_route::{HostPattern, Request, RouteTable, canonical_text};
 
+pub use self::names::HtaccessPath;
 pub use self::rules::Htaccess;
 use self::rules::Protects;
 use crate::model::description::{Comparison, Role};
@@ -102,7 +103,8 @@ pub(crate) fn hint(cx: &ReadContext<'_>, routes: &[Arc<Route>], positions: &[Pos
 fn is_guarded(route: &Route) -> bool {
     let nothing = Policies::default();
     let taken = route.main_route().map_or(&nothing, |main| &main.policies);
-    let comparison = Comparison { taken, other: &route.policies, listener_jwt: None };
+    let comparison =
+        Comparison { taken, other: &route.policies, listener_jwt: None, listener_body_bytes: None };
     !route.when.matches_any_path() && comparison.is_weaker_in(Role::Guard)
 }
 

@@ -1,6 +1,46 @@
-//! Compares the names of files with the patterns of an `.htaccess`, without regard to case.
+//! Compares the names and paths of files with the patterns of an `.htaccess`, without regard to case.
 
 use evenkeel_types::{Regex, find_at_top_level};
+
+/// A requested file.
+#[derive(Debug, Clone, Copy)]
+pub struct HtaccessPath<'p> {
+    /// Its path from the root, without a leading slash.
+    pub in_root: &'p str,
+    /// Its path from the folder of the `.htaccess`.
+    pub in_folder: &'p str,
+}
+
+/// An expression that denies scripts, by what it is compared with.
+#[derive(Debug)]
+pub(super) enum ScriptRule {
+    /// `<Files>` and `<FilesMatch>`
+    Name(String),
+    /// `RewriteRule`, whose expression may be negated with `!`.
+    Path(String),
+    /// `RedirectMatch`
+    Url(String),
+}
+
+impl HtaccessPath<'_> {
+    pub(super) fn name(&self) -> &str {
+        self.in_folder.rsplit('/').next().unwrap_or_default()
+    }
+}
+
+impl ScriptRule {
+    /// In case of doubt, the script is denied.
+    pub(super) fn denies(&self, path: HtaccessPath<'_>) -> bool {
+        match self {
+            Self::Name(pattern) => may_match(pattern, path.name()),
+            Self::Path(pattern) => match pattern.strip_prefix('!') {
+                Some(negated) => !surely_matches(negated, path.in_folder),
+                None => may_match(pattern, path.in_folder),
+            },
+            Self::Url(pattern) => may_match(pattern, &format!("/{}", path.in_root)),
+        }
+    }
+}
 
 /// The text in lower case, except for escapes such as `\S`.
 pub(super) fn lower_case_pattern(text: &str) -> String {
@@ -33,15 +73,16 @@ pub(super) fn regex_of_glob(glob: &str) -> String {
     regex + "$"
 }
 
-/// Whether an expression is sure to match a name in lower case.
-pub(super) fn surely_matches(pattern: &str, name: &str) -> bool {
-    compile(pattern).is_some_and(|regex| regex.matches(name.as_bytes()))
+/// Whether an expression in lower case is sure to match.
+pub(super) fn surely_matches(pattern: &str, text: &str) -> bool {
+    compile(pattern).is_some_and(|regex| regex.matches(text.to_ascii_lowercase().as_bytes()))
 }
 
-/// Whether an expression may match the name of a script, in lower case.
-pub(super) fn may_match_script(pattern: &str, name: &str) -> bool {
-    match compile(pattern).or_else(|| compile(&without_negative_look_aheads(pattern))) {
-        Some(regex) => regex.matches(name.as_bytes()),
+/// An expression that cannot be evaluated counts as a match if it seems to be about PHP.
+fn may_match(pattern: &str, text: &str) -> bool {
+    let wider = || without_groups(&without_groups(pattern, "(?!"), "(?<!");
+    match compile(pattern).or_else(|| compile(&wider())) {
+        Some(regex) => regex.matches(text.to_ascii_lowercase().as_bytes()),
         None => pattern.contains("ph"),
     }
 }
@@ -54,10 +95,10 @@ fn compile(pattern: &str) -> Option<Regex> {
     }
 }
 
-/// An expression that matches at least the same texts.
-fn without_negative_look_aheads(mut pattern: &str) -> String {
+/// Removes the groups that begin with `opening`. Without a negative look-around, an expression matches more.
+fn without_groups(mut pattern: &str, opening: &str) -> String {
     let mut kept = String::new();
-    while let Some((before, inner)) = pattern.split_once("(?!")
+    while let Some((before, inner)) = pattern.split_once(opening)
         && let Some(end) = find_at_top_level(inner, ')')
     {
         kept.push_str(before);

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use super::names::{lower_case_pattern, may_match_script, regex_of_glob, surely_matches};
+use super::names::{HtaccessPath, ScriptRule, lower_case_pattern, regex_of_glob, surely_matches};
 
 /// What an `.htaccess` keeps from clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Protects {
-    /// The scripts whose names match a pattern.
+    /// The scripts that match a pattern.
     NamedScripts,
     Scripts,
     /// Everything but the files that it allows by name.
@@ -23,17 +23,15 @@ pub struct Htaccess {
     grants_all: bool,
     /// Regular expressions for the names that it allows, in lower case.
     allowed_names: Vec<String>,
-    /// The same for the scripts that it denies.
-    denied_scripts: Vec<String>,
+    denied_scripts: Vec<ScriptRule>,
 }
 
 impl Htaccess {
-    /// Whether it denies access to a file or folder with this name; `None` if it leaves that to the
+    /// Whether it denies access to this file or folder; `None` if it leaves that to the
     /// folder above.
-    pub fn denies(&self, name: &str, is_script: bool) -> Option<bool> {
-        let name = name.to_ascii_lowercase();
-        let is_allowed = |pattern: &String| surely_matches(pattern, &name);
-        let is_denied = |pattern: &String| may_match_script(pattern, &name);
+    pub fn denies(&self, path: HtaccessPath<'_>, is_script: bool) -> Option<bool> {
+        let is_allowed = |pattern: &String| surely_matches(pattern, path.name());
+        let is_denied = |rule: &ScriptRule| rule.denies(path);
         match self.protects {
             Some(Protects::Everything) => Some(true),
             _ if self.allowed_names.iter().any(is_allowed) => Some(false),
@@ -49,14 +47,16 @@ impl Htaccess {
         if self.protects != Some(Protects::NamedScripts) {
             return self.protects;
         }
-        (self.denies("file.php", true) == Some(true)).then_some(Protects::Scripts)
+
+        let path = HtaccessPath { in_root: "file.php", in_folder: "file.php" };
+        (self.denies(path, true) == Some(true)).then_some(Protects::Scripts)
     }
 }
 
 /// An open section, such as `<Files>`.
 #[derive(Clone, Copy)]
 struct Section {
-    /// What it narrows its lines to; `None` for other files, methods or clients.
+    /// What it narrows its lines to; `None` for other methods or clients.
     scope: Option<Protects>,
     /// Its lines apply only to some requests, so they open nothing.
     is_conditional: bool,
@@ -85,7 +85,7 @@ impl Htaccess {
 
         for ((scope, names), directives) in std::mem::take(&mut parser.groups) {
             if directives.closes() {
-                parser.close(scope, names);
+                parser.close(scope, names.map(ScriptRule::Name));
             }
         }
 
@@ -130,7 +130,8 @@ impl Parser {
                 let is_regex = words[0] == "<filesmatch" || words.contains(&"~");
                 self.names =
                     Some(if is_regex { pattern.to_owned() } else { regex_of_glob(pattern) });
-                self.sections.push(Section { scope: scope_of(pattern), is_conditional: false });
+                self.sections
+                    .push(Section { scope: Some(scope_of(pattern)), is_conditional: false });
             }
             [begin, ..] if begin.starts_with('<') => self.sections.push(Section::of(words)),
             ["setenvif" | "setenvifnocase", "referer", .., variable] => {
@@ -140,10 +141,10 @@ impl Parser {
                 self.found = self.found.max(Some(Protects::Scripts));
             }
             ["redirectmatch", "403" | "404", pattern] => {
-                self.forbid(pattern, scope);
+                self.forbid(pattern, scope, ScriptRule::Url);
             }
             ["rewriterule", pattern, _, flags] if !self.has_condition && is_forbidding(flags) => {
-                self.forbid(pattern, scope);
+                self.forbid(pattern, scope, ScriptRule::Path);
             }
             _ => self.read_access_rule(words, scope),
         }
@@ -154,23 +155,19 @@ impl Parser {
     }
 
     /// Rejects the paths that match `pattern`, in a section with this `scope`.
-    fn forbid(&mut self, pattern: &str, scope: Option<Protects>) {
-        match scope_of(pattern) {
-            // Only the name of a requested script is known, so a rule about folders is for all scripts.
-            Some(Protects::NamedScripts) if pattern.contains('/') => {
-                let own = pattern.contains("ph").then_some(Protects::Scripts);
-                self.close(scope.min(own), self.names.clone());
-            }
-            own @ Some(Protects::NamedScripts) => self.close(scope.min(own), Some(pattern.into())),
-            own => self.close(scope.min(own), self.names.clone()),
+    fn forbid(&mut self, pattern: &str, scope: Option<Protects>, rule: fn(String) -> ScriptRule) {
+        if scope_of(pattern) == Protects::Everything {
+            self.close(scope, self.names.clone().map(ScriptRule::Name));
+        } else {
+            self.close(scope.min(Some(Protects::NamedScripts)), Some(rule(pattern.to_owned())));
         }
     }
 
-    /// Denies access to `scope`. `names` says which scripts are meant, if not all.
-    fn close(&mut self, scope: Option<Protects>, names: Option<String>) {
+    /// Denies access to `scope`. `rule` says which scripts are meant, if not all.
+    fn close(&mut self, scope: Option<Protects>, rule: Option<ScriptRule>) {
         self.found = self.found.max(scope);
         if scope == Some(Protects::NamedScripts) {
-            self.rules.denied_scripts.extend(names);
+            self.rules.denied_scripts.extend(rule);
         }
     }
 
@@ -246,14 +243,9 @@ impl Directives {
     }
 }
 
-fn scope_of(pattern: &str) -> Option<Protects> {
-    if pattern.chars().all(|own| "^$.*+()/".contains(own)) {
-        return Some(Protects::Everything);
-    }
-
-    // A pattern for one script, such as `config.php`, begins with its name.
-    let is_general = !pattern.trim_start_matches('^').starts_with(char::is_alphanumeric);
-    is_general.then_some(Protects::NamedScripts)
+fn scope_of(pattern: &str) -> Protects {
+    let matches_all = pattern.chars().all(|own| "^$.*+()/".contains(own));
+    if matches_all { Protects::Everything } else { Protects::NamedScripts }
 }
 
 fn is_forbidding(flags: &str) -> bool {
@@ -264,6 +256,11 @@ fn is_forbidding(flags: &str) -> bool {
 mod tests {
     use super::Protects::{Everything, MostFiles, Scripts};
     use super::*;
+
+    /// A file below the `.htaccess` in the folder `app`.
+    fn at(path: &str) -> HtaccessPath<'_> {
+        HtaccessPath { in_root: format!("app/{path}").leak(), in_folder: path }
+    }
 
     #[test]
     fn the_usual_ways_to_close_a_folder_are_understood() {
@@ -336,15 +333,20 @@ mod tests {
             (section(r"FilesMatch ^(?!index\.php$).*\.php$"), "other.php"),
             (section(r"FilesMatch \.tpl(\.php)?$|^(\.(?!well-known).*|Tag)$"), "a.tpl.php"),
             (r"RewriteRule \.class\.php$ - [F]".to_owned(), "a.class.php"),
+            (section("Files config.php"), "sub/config.php"),
+            (r"RewriteRule ^(lib|vendor).*\.php$ - [F]".to_owned(), "lib/a.php"),
+            (r"RewriteRule ^(?:build|config)/.* - [R=404,L]".to_owned(), "config/index.php"),
+            (r"RewriteRule !^index\.php$ - [F]".to_owned(), "a.php"),
+            (r"RedirectMatch 403 ^/app/lib/.*\.php$".to_owned(), "lib/a.php"),
         ] {
             let rules = Htaccess::parse(&text);
-            assert_eq!(rules.denies(denied, true), Some(true), "{text}");
-            assert_eq!(rules.denies("index.php", true), None, "{text}");
+            assert_eq!(rules.denies(at(denied), true), Some(true), "{text}");
+            assert_eq!(rules.denies(at("index.php"), true), None, "{text}");
         }
 
-        for text in [section(r"FilesMatch (?<=a)\.php$"), r"RedirectMatch 403 /lib/.*\.php$".into()]
-        {
-            assert_eq!(Htaccess::parse(&text).denies("a.php", true), Some(true), "{text}");
+        for pattern in [r"(?<=a)\.php$", r"(?<!\.jpg|\.png)$", "php$"] {
+            let text = section(&format!("FilesMatch {pattern}"));
+            assert_eq!(Htaccess::parse(&text).denies(at("a.php"), true), Some(true), "{text}");
         }
     }
 
@@ -357,14 +359,14 @@ mod tests {
         for (name, is_denied) in
             [("a.CSS", false), ("logo-1.png", false), ("logo-1xpng", true), ("db.sqlite", true)]
         {
-            assert_eq!(closed.denies(name, false), Some(is_denied), "{name}");
+            assert_eq!(closed.denies(at(name), false), Some(is_denied), "{name}");
         }
 
         let uploads = Htaccess::parse("php_flag engine off");
         assert_eq!(
-            [uploads.denies("a.php", true), uploads.denies("a.png", false)],
+            [uploads.denies(at("a.php"), true), uploads.denies(at("a.png"), false)],
             [Some(true), None]
         );
-        assert_eq!(Htaccess::parse("Require all granted").denies("a", false), Some(false));
+        assert_eq!(Htaccess::parse("Require all granted").denies(at("a"), false), Some(false));
     }
 }

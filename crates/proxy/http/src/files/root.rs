@@ -5,7 +5,7 @@ use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-use evenkeel_config::{Htaccess, StaticFiles};
+use evenkeel_config::{Htaccess, HtaccessPath, StaticFiles};
 use evenkeel_disk::{Folder, is_private, is_spelled_exactly, leaves_folder};
 use evenkeel_types::decode_text_lossy;
 
@@ -51,10 +51,13 @@ impl<'c> Root<'c> {
             return Ok(false);
         }
 
-        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let in_root = &path.to_string_lossy();
         for folder in path.ancestors().skip(1).filter(|folder| !folder.as_os_str().is_empty()) {
             let rules = read_htaccess(&self.config.folder.join(folder).join(".htaccess"))?;
-            if let Some(is_denied) = rules.and_then(|rules| rules.denies(&name, is_script)) {
+            let Some(rules) = rules else { continue };
+
+            let in_folder = &path.strip_prefix(folder).unwrap_or(path).to_string_lossy();
+            if let Some(is_denied) = rules.denies(HtaccessPath { in_root, in_folder }, is_script) {
                 return Ok(is_denied);
             }
         }
