@@ -154,8 +154,14 @@ fn choose_and_drop_a_lease() -> Box<dyn FnMut()> {
     let snapshot = registry(Algorithm::RoundRobin, 100, "").snapshot();
     let pool = PoolRef::from(std::sync::Arc::clone(&snapshot.pools["app"]));
     let caller = caller(clients(1)[0], 1);
-    Box::new(move || {
+    let lease = move || {
         let turn = pool.lease(black_box(&caller), &TriedTargets::default());
         assert!(matches!(black_box(turn), Ok(LeaseGrant::Now(_))));
-    })
+    };
+
+    // The first lease of each target allocates, and the cost of that varies with the state of the heap.
+    for _ in 0..100 {
+        lease();
+    }
+    Box::new(lease)
 }
