@@ -114,7 +114,9 @@ fn a_text_that_fails_requests_is_withdrawn_until_it_changes() {
     drop(load);
 
     node.restart();
-    assert!(node.origin() == "a" && node.problems().contains("requests failed"));
+    assert_eq!(node.origin(), "a");
+    wait_problem(&node, "requests failed");
+    assert_eq!(node.origin(), "a");
 
     publisher.publish(&shared(&[&b]));
     node.wait_origin("b");

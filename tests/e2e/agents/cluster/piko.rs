@@ -1,10 +1,13 @@
 //! Piko agents in a cluster. They cannot migrate, only be made to reconnect.
 
+use std::time::Duration;
+
 use evenkeel_testkit::{Client, Config, need, wait_until};
 
 use super::helpers::{LONG_TIMEOUT, TestCluster, agents, assert_cli_output, nodes, wait_agents};
 use crate::agents::helpers::{EndpointClient, under_load};
 use crate::agents::piko::spawn_piko;
+use crate::stalls::retry_if_stalled;
 use crate::support::start;
 
 #[test]
@@ -26,6 +29,11 @@ fn piko_agents_are_reached_through_other_nodes_and_disconnected_by_a_drain() {
 #[ignore = "needs python3"]
 fn requests_are_held_while_the_only_piko_agent_moves() {
     need!("python3");
+    // The other nodes have half a second to learn that the agent leaves.
+    retry_if_stalled(Duration::from_millis(500), move_the_only_piko_agent);
+}
+
+fn move_the_only_piko_agent() {
     let site = TestCluster::new();
     let [first, second, _third] = site.nodes();
     let front =
