@@ -39,8 +39,20 @@ impl<T> FairOrder<T> {
         self.issued += 1;
         let ticket = Ticket(self.issued);
 
-        self.insert(usage.rank(consumer, now), ticket, (consumer, value));
+        self.put_back(ticket, consumer, value, usage, now);
         ticket
+    }
+
+    /// Adds a request that has been removed. It still goes before later ones of its rank.
+    pub fn put_back(
+        &mut self,
+        ticket: Ticket,
+        consumer: Consumer,
+        value: T,
+        usage: &ClientUsage,
+        now: Duration,
+    ) {
+        self.insert(usage.rank(consumer, now), ticket, (consumer, value));
     }
 
     /// Removes the last request in favour of one of `consumer`, if that one would go before it.
@@ -65,11 +77,6 @@ impl<T> FairOrder<T> {
     pub fn get_mut(&mut self, ticket: Ticket) -> Option<&mut T> {
         let rank = self.ranks.get(&ticket)?;
         self.waiting.get_mut(&(*rank, ticket)).map(|(_, value)| value)
-    }
-
-    /// The values of all requests.
-    pub fn values(&self) -> impl Iterator<Item = &T> {
-        self.waiting.values().map(|(_, value)| value)
     }
 
     /// The request that goes next. Those whose clients have used more time while they waited move back first.

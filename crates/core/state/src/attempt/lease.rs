@@ -414,8 +414,7 @@ impl Lease {
     /// Lets a queued request try again.
     fn wake_queue(&self) {
         if self.pool.live.waiting.load(SeqCst) > 0 {
-            self.pool.live.wakeups.fetch_add(1, SeqCst);
-            self.pool.live.freed.notify_one();
+            self.pool.live.wake(1);
         }
     }
 

@@ -224,7 +224,7 @@ impl QueueEntry {
         }
     }
 
-    /// Like [`Self::next`], but a `consumer` waits until it is the first in the fair order.
+    /// Like [`Self::next`], but a `consumer` waits for its turn in the fair order.
     pub(super) async fn next_for(
         &self,
         context: &SelectionContext,
@@ -240,26 +240,33 @@ impl QueueEntry {
             return self.next(context, tried).await;
         };
 
-        let turn = queue.join(*consumer);
-        loop {
-            let first_or_outdated = poll_fn(|cx| match turn.poll_first(cx) {
-                Poll::Pending if self.pool.is_outdated() => Poll::Ready(Ok(())),
-                other => other,
-            });
-            first_or_outdated.await?;
+        let mut place = queue.join(*consumer);
+        poll_fn(|cx| {
+            // The turns that follow a rebuild are given only to requests that have joined before it.
             if self.pool.is_outdated() {
-                return Ok(None);
+                return Poll::Ready(Ok(None));
             }
+            place.poll_take(cx, || self.try_lease(context, tried)).map(Result::flatten)
+        })
+        .await
+    }
 
-            // When another request becomes the first, the drop of `next` passes its notification on.
-            let mut next = pin!(self.next(context, tried));
-            let while_first = poll_fn(|cx| match turn.poll_first(cx) {
-                Poll::Ready(Ok(())) => next.as_mut().poll(cx).map(Some),
-                _ => Poll::Ready(None),
-            });
-            if let Some(result) = while_first.await {
-                return result;
+    /// The result of [`Self::next`], unless the request has to go on waiting.
+    fn try_lease(
+        &self,
+        context: &SelectionContext,
+        tried: &TriedTargets,
+    ) -> Option<Result<Option<Lease>, Reason>> {
+        if self.pool.is_outdated() {
+            return Some(Ok(None));
+        }
+
+        match self.pool.choose(context, tried) {
+            Ok(choice) => Some(Ok(Some(Lease::begin(self.pool.clone(), choice, context.worker)))),
+            Err(SelectError::NoTarget) if !self.expects_target => {
+                Some(Err(self.pool.no_target_reason()))
             }
+            Err(SelectError::NoTarget | SelectError::Saturated) => None,
         }
     }
 
@@ -282,25 +289,16 @@ impl QueueEntry {
             let mut freed = pin!(freed);
             // Register before checking, so that a permit freed from now on is not missed.
             freed.as_mut().enable();
-            if self.pool.is_outdated() {
-                return Ok(None);
+            if let Some(result) = self.try_lease(context, tried) {
+                return result;
             }
-            match self.pool.choose(context, tried) {
-                Ok(choice) => {
-                    return Ok(Some(Lease::begin(self.pool.clone(), choice, context.worker)));
-                }
-                Err(SelectError::NoTarget) if !self.expects_target => {
-                    return Err(self.pool.no_target_reason());
-                }
-                Err(SelectError::NoTarget | SelectError::Saturated) => {
-                    let wakeup = live.wakeups.load(SeqCst);
-                    if wakeup != passed_on {
-                        passed_on = wakeup;
-                        live.freed.notify_one();
-                    }
-                    freed.await;
-                }
+
+            let wakeup = live.wakeups.load(SeqCst);
+            if wakeup != passed_on {
+                passed_on = wakeup;
+                live.freed.notify_one();
             }
+            freed.await;
         }
     }
 }

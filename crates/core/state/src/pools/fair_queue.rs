@@ -1,6 +1,11 @@
-//! Lets only the first request in the fair order wait for a target, while the others wait for their turn.
+//! Gives waiting requests their turns in the fair order.
+//!
+//! **Each freed permit gives the first waiting request a turn, in which it tries to take a permit.** A
+//! request that gets none returns to its place, and one that leaves passes its turn on. Many requests can
+//! have a turn at once, so none waits for a busy worker to run the request before it.
 
-use std::task::{Context, Poll, Waker};
+use std::collections::HashMap;
+use std::task::{Context, Poll, Waker, ready};
 
 use evenkeel_flow::{ClientUsage, Consumer, FairOrder, Ticket};
 use evenkeel_types::Reason;
@@ -8,7 +13,11 @@ use parking_lot::Mutex;
 
 use crate::clock::uptime;
 
-/// The state of a pool with `limits.fair`, for all workers. Only a request that waits takes the lock.
+/// Not all room is announced, for example if the first request could not use it. So one in this many
+/// served requests gives an extra turn, and so does the last one that has had a turn.
+const EXTRA_TURN_INTERVAL: u64 = 8;
+
+/// A queue for all workers. Its lock is only taken while requests wait.
 #[derive(Debug)]
 pub(crate) struct FairQueue {
     pub(crate) usage: ClientUsage,
@@ -17,16 +26,22 @@ pub(crate) struct FairQueue {
 
 #[derive(Debug, Default)]
 struct Waiting {
+    /// The requests without a turn.
     order: FairOrder<Waker>,
-    /// The request that has last been told that it is the first.
-    first: Option<Ticket>,
+    /// The requests with a turn, and the value of `spare_turns` before their last try.
+    turns: HashMap<Ticket, u64>,
+    /// How often a turn has found no request without one.
+    spare_turns: u64,
+    served: u64,
 }
 
 /// A place in the order, given up on drop.
 #[derive(Debug)]
-pub(crate) struct Turn<'q> {
+pub(crate) struct Place<'q> {
     queue: &'q FairQueue,
+    consumer: Consumer,
     ticket: Ticket,
+    is_served: bool,
 }
 
 impl FairQueue {
@@ -34,15 +49,33 @@ impl FairQueue {
         Self { usage: ClientUsage::new(seed), waiting: Mutex::default() }
     }
 
-    pub(crate) fn join(&self, consumer: Consumer) -> Turn<'_> {
-        let waker = Waker::noop().clone();
-        let ticket = self.waiting.lock().order.push(consumer, waker, &self.usage, uptime());
-        Turn { queue: self, ticket }
+    /// Adds a request. It has a turn at once if it goes before all that have none.
+    pub(crate) fn join(&self, consumer: Consumer) -> Place<'_> {
+        let now = uptime();
+        let mut waiting = self.waiting.lock();
+
+        let ticket = waiting.order.push(consumer, Waker::noop().clone(), &self.usage, now);
+        if waiting.order.first(&self.usage, now) == Some(ticket) {
+            waiting.begin_turn(ticket);
+        }
+        Place { queue: self, consumer, ticket, is_served: false }
     }
 
-    /// Lets all requests notice that their pool has been rebuilt.
-    pub(crate) fn wake_all(&self) {
-        let wakers: Vec<_> = self.waiting.lock().order.values().cloned().collect();
+    /// Gives a turn to this many of the first requests.
+    pub(crate) fn give_turns(&self, count: u32) {
+        let now = uptime();
+        let mut wakers = Vec::new();
+
+        let mut waiting = self.waiting.lock();
+        for _ in 0..count {
+            let Some(ticket) = waiting.order.first(&self.usage, now) else {
+                waiting.spare_turns += 1;
+                break;
+            };
+            wakers.extend(waiting.begin_turn(ticket));
+        }
+
+        drop(waiting);
         wakers.into_iter().for_each(Waker::wake);
     }
 
@@ -54,47 +87,80 @@ impl FairQueue {
 }
 
 impl Waiting {
-    /// Returns the waker of the first request, if that is another one now.
-    fn update_first(&mut self, usage: &ClientUsage) -> Option<Waker> {
-        let first = self.order.first(usage, uptime());
-        if std::mem::replace(&mut self.first, first) == first {
-            return None;
-        }
-        self.order.get_mut(first?).cloned()
+    fn begin_turn(&mut self, ticket: Ticket) -> Option<Waker> {
+        self.turns.insert(ticket, self.spare_turns);
+        self.order.remove(ticket)
     }
 }
 
-impl Turn<'_> {
-    /// Ready while this request is the first, or with an error if another has taken its place.
-    pub(crate) fn poll_first(&self, cx: &Context<'_>) -> Poll<Result<(), Reason>> {
+impl Place<'_> {
+    /// Calls `take` in each turn, until it returns a permit. Fails if another request has taken the place.
+    pub(crate) fn poll_take<T>(
+        &mut self,
+        cx: &Context<'_>,
+        mut take: impl FnMut() -> Option<T>,
+    ) -> Poll<Result<T, Reason>> {
+        ready!(self.poll_turn(cx))?;
+        loop {
+            if let Some(permit) = take() {
+                self.is_served = true;
+                return Poll::Ready(Ok(permit));
+            }
+            if self.end_turn(cx) {
+                return Poll::Pending;
+            }
+        }
+    }
+
+    fn poll_turn(&self, cx: &Context<'_>) -> Poll<Result<(), Reason>> {
         let mut waiting = self.queue.waiting.lock();
+        if waiting.turns.contains_key(&self.ticket) {
+            return Poll::Ready(Ok(()));
+        }
+
         let Some(waker) = waiting.order.get_mut(self.ticket) else {
             return Poll::Ready(Err(Reason::QueueFull));
         };
         waker.clone_from(cx.waker());
-
-        let new_first = waiting.update_first(&self.queue.usage);
-        if waiting.first == Some(self.ticket) {
-            return Poll::Ready(Ok(()));
-        }
-
-        drop(waiting);
-        if let Some(waker) = new_first {
-            waker.wake();
-        }
         Poll::Pending
+    }
+
+    /// Returns to the order. Returns false instead if a permit may have been freed since the last try,
+    /// without another request getting its turn.
+    fn end_turn(&self, cx: &Context<'_>) -> bool {
+        let mut waiting = self.queue.waiting.lock();
+        let spare_turns = waiting.spare_turns;
+        if waiting.turns.insert(self.ticket, spare_turns) != Some(spare_turns) {
+            return false;
+        }
+
+        waiting.turns.remove(&self.ticket);
+        let waker = cx.waker().clone();
+        waiting.order.put_back(self.ticket, self.consumer, waker, &self.queue.usage, uptime());
+        true
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for Place<'_> {
     fn drop(&mut self) {
         let mut waiting = self.queue.waiting.lock();
         waiting.order.remove(self.ticket);
-        let new_first = waiting.update_first(&self.queue.usage);
+        let had_turn = waiting.turns.remove(&self.ticket).is_some();
+
+        let gives_turn = if self.is_served {
+            waiting.served += 1;
+            waiting.turns.is_empty() || waiting.served.is_multiple_of(EXTRA_TURN_INTERVAL)
+        } else {
+            // The next request may be able to use a target that this one could not.
+            had_turn || waiting.turns.is_empty()
+        };
 
         drop(waiting);
-        if let Some(waker) = new_first {
-            waker.wake();
+        if gives_turn {
+            self.queue.give_turns(1);
         }
     }
 }
+
+#[cfg(test)]
+mod tests;

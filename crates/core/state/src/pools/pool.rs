@@ -599,9 +599,7 @@ impl PoolLive {
     pub(crate) fn published(&self, version: u64) {
         if self.version.swap(version, SeqCst) != version {
             self.freed.notify_waiters();
-            if let Some(queue) = self.fair.get() {
-                queue.wake_all();
-            }
+            self.give_turns(u32::MAX);
         }
     }
 
@@ -634,8 +632,10 @@ impl PoolLive {
 
     /// Sets the adaptive limit on leases. If it has risen, queued requests try again.
     pub fn set_adaptive_limit(&self, limit: u32) {
-        if self.adaptive.swap(limit, SeqCst) < limit && self.waiting() > 0 {
+        let before = self.adaptive.swap(limit, SeqCst);
+        if before < limit && self.waiting() > 0 {
             self.freed.notify_waiters();
+            self.give_turns(limit - before);
         }
     }
 
@@ -651,9 +651,19 @@ impl PoolLive {
 
     /// Lets this many queued requests try again.
     pub(crate) fn wake(&self, count: u32) {
-        for _ in 0..count.min(self.waiting()) {
+        let count = count.min(self.waiting());
+        for _ in 0..count {
             self.wakeups.fetch_add(1, SeqCst);
             self.freed.notify_one();
+        }
+        self.give_turns(count);
+    }
+
+    fn give_turns(&self, count: u32) {
+        if count > 0
+            && let Some(queue) = self.fair.get()
+        {
+            queue.give_turns(count);
         }
     }
 
