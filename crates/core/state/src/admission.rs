@@ -79,7 +79,7 @@ impl Drop for ListenerPermit {
         }
         counters.connection_ends.count_all(self.reason(), u64::from(!self.has_moved));
         self.listener.release();
-        self.listener.queue.notify_release();
+        self.listener.queue.wake(1);
     }
 }
 

@@ -1,16 +1,18 @@
 //! Waits for a permit at a listener's `max_connections`.
 
+use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_net::{Stream, rt};
+use evenkeel_net::Stream;
+use evenkeel_net::rt::{self, Either};
 use evenkeel_state::{AcceptedConnection, QueuedConnection};
 use evenkeel_types::{ClientAddr, Reason};
 
 use super::WorkerContext;
 use crate::listener::WorkerListener;
 
-/// How often the first connection looks for room that no notification announces: a reload may raise
+/// How often one connection looks for room that no notification announces: a reload may raise
 /// the limit, and connections may end in the old process of an upgrade.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -22,7 +24,8 @@ impl WorkerContext {
         stream: Stream,
         client: ClientAddr,
     ) {
-        let Some(entered) = rt::timeout(queued.max_wait(), wait_for_permit(&queued)).await else {
+        let permit = rt::timeout(queued.max_wait(), wait_for_permit(&queued)).await;
+        let Some(entered) = permit.flatten() else {
             return self.reject(&listener, client, stream, queued.reject(Reason::ListenerFull));
         };
 
@@ -32,12 +35,15 @@ impl WorkerContext {
     }
 }
 
-async fn wait_for_permit(queued: &QueuedConnection) -> AcceptedConnection {
-    let _place = queued.become_first().await;
+async fn wait_for_permit(queued: &QueuedConnection) -> Option<AcceptedConnection> {
+    let Either::Left(accepted) = rt::either(queued.accept(), poll_for_room(queued)).await;
+    accepted
+}
+
+async fn poll_for_room(queued: &QueuedConnection) -> Infallible {
+    let _role = queued.become_poller().await;
     loop {
-        if let Some(accepted) = queued.try_accept() {
-            return accepted;
-        }
-        rt::timeout(POLL_INTERVAL, queued.permit_released()).await;
+        rt::sleep(POLL_INTERVAL).await;
+        queued.wake_first();
     }
 }

@@ -1,17 +1,20 @@
 //! Connections that wait at their listener's `max_connections`.
 //!
-//! The connections of all workers line up at one fair lock. Only its holder waits for a permit, so
-//! they are served in the order of their arrival.
+//! The connections of all workers count as one client of a [`FairQueue`], so they get their turns in
+//! the order of their arrival.
 
+use std::future::poll_fn;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;
 
+use evenkeel_flow::Consumer;
 use evenkeel_types::{ClientAddr, ListenerName, Reason};
 use tokio::sync::MutexGuard;
 
 use super::{AcceptedConnection, ListenerPermit};
+use crate::pools::fair_queue::FairQueue;
 use crate::stats::reached_limits::Limit;
 use crate::worker::{CachedView, Worker};
 
@@ -87,18 +90,25 @@ impl QueuedConnection {
         self.view.config.queue_timeout.unwrap_or_default()
     }
 
-    /// Waits until this connection is the first in the queue. The guard keeps that place.
-    pub async fn become_first(&self) -> MutexGuard<'_, ()> {
-        self.view.live.queue.first.lock().await
+    /// Waits for a permit.
+    pub async fn accept(&self) -> Option<AcceptedConnection> {
+        let order = self.view.live.queue.order.get_or_init(|| Box::new(FairQueue::new(0)));
+        let mut place = order.join(Consumer::of_address(None));
+        poll_fn(|cx| place.poll_take(cx, || self.try_accept())).await.ok()
     }
 
-    /// Waits until a connection of the listener has ended in this process.
-    pub async fn permit_released(&self) {
-        self.view.live.queue.released.notified().await;
+    /// Waits until no other connection polls for room. The guard keeps that role.
+    pub async fn become_poller(&self) -> MutexGuard<'_, ()> {
+        self.view.live.queue.polling.lock().await
+    }
+
+    /// Lets the first connection in the queue try again.
+    pub fn wake_first(&self) {
+        self.view.live.queue.wake(1);
     }
 
     /// Takes a permit, if one is free under the current limit.
-    pub fn try_accept(&self) -> Option<AcceptedConnection> {
+    fn try_accept(&self) -> Option<AcceptedConnection> {
         let mut view = self.view.clone();
         self.worker.refresh(&mut view);
         if !view.live.try_acquire_queued(view.config.max_connections) {

@@ -176,7 +176,7 @@ impl Registry {
                 && view.live.queue.shared.is_restricted()
             {
                 view.live.queue.shared.set_grants(Some(count));
-                view.live.queue.notify_release();
+                view.live.queue.wake(count);
             }
         }
 
