@@ -1,5 +1,6 @@
 //! Decides which routes treat what an `.htaccess` keeps from clients as missing.
 
+mod conditions;
 mod names;
 mod rules;
 

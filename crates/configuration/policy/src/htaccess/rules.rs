@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use super::conditions::Conditions;
 use super::names::{HtaccessPath, ScriptRule, lower_case_pattern, regex_of_glob, surely_matches};
 
 /// What an `.htaccess` keeps from clients.
@@ -22,22 +23,31 @@ pub struct Htaccess {
     /// It opens its folder again.
     grants_all: bool,
     /// Regular expressions for the names that it allows, in lower case.
-    allowed_names: Vec<String>,
-    denied_scripts: Vec<ScriptRule>,
+    allowed_names: Vec<(LineNumber, String)>,
+    denied_scripts: Vec<(LineNumber, ScriptRule)>,
 }
+
+/// Where a rule stands. Of two sections for the same file, Apache obeys the later one.
+type LineNumber = usize;
+
+/// A grant does not lift the rules of `mod_rewrite` and `mod_alias`, wherever it stands.
+const AFTER_ALL_GRANTS: LineNumber = LineNumber::MAX;
 
 impl Htaccess {
     /// Whether it denies access to this file or folder; `None` if it leaves that to the
     /// folder above.
     pub fn denies(&self, path: HtaccessPath<'_>, is_script: bool) -> Option<bool> {
-        let is_allowed = |pattern: &String| surely_matches(pattern, path.name());
-        let is_denied = |rule: &ScriptRule| rule.denies(path);
+        let grants = self.allowed_names.iter().filter(|(_, own)| surely_matches(own, path.name()));
+        let last_grant = grants.map(|(line, _)| *line).max();
+        let is_denied =
+            |(line, rule): &(LineNumber, ScriptRule)| Some(*line) > last_grant && rule.denies(path);
+
         match self.protects {
             Some(Protects::Everything) => Some(true),
-            _ if self.allowed_names.iter().any(is_allowed) => Some(false),
-            Some(Protects::MostFiles) => Some(true),
             Some(Protects::Scripts) if is_script => Some(true),
             _ if is_script && self.denied_scripts.iter().any(is_denied) => Some(true),
+            _ if last_grant.is_some() => Some(false),
+            Some(Protects::MostFiles) => Some(true),
             _ => self.grants_all.then_some(false),
         }
     }
@@ -65,6 +75,8 @@ struct Section {
 /// The directives for one scope that depend on each other.
 #[derive(Default)]
 struct Directives {
+    /// The last line of their section for files.
+    last_line: LineNumber,
     /// `Order allow,deny`
     denies_by_default: bool,
     denies_all: bool,
@@ -80,12 +92,13 @@ impl Htaccess {
         let mut parser = Parser::default();
         for line in lower_case_pattern(text).lines() {
             let line = line.replace(['"', '\'', '>'], " ");
+            parser.line += 1;
             parser.read(&line.split_whitespace().collect::<Vec<_>>());
         }
 
         for ((scope, names), directives) in std::mem::take(&mut parser.groups) {
             if directives.closes() {
-                parser.close(scope, names.map(ScriptRule::Name));
+                parser.close(scope, directives.last_line, names.map(ScriptRule::Name));
             }
         }
 
@@ -101,6 +114,7 @@ impl Htaccess {
 #[derive(Default)]
 struct Parser {
     rules: Htaccess,
+    line: LineNumber,
     /// What the directives protect that depend on no others.
     found: Option<Protects>,
     /// The other directives, by their scope and by the names of their section for files.
@@ -108,8 +122,8 @@ struct Parser {
     sections: Vec<Section>,
     /// The names that the open `<Files>` or `<FilesMatch>` is for.
     names: Option<String>,
-    /// A `RewriteCond` precedes the next `RewriteRule`.
-    has_condition: bool,
+    /// The conditions of the next `RewriteRule`.
+    conditions: Conditions,
     /// The variables that `SetEnvIf` derives from `Referer`, against links from other sites.
     of_referer: Vec<String>,
 }
@@ -143,31 +157,35 @@ impl Parser {
             ["redirectmatch", "403" | "404", pattern] => {
                 self.forbid(pattern, scope, ScriptRule::Url);
             }
-            ["rewriterule", pattern, _, flags] if !self.has_condition && is_forbidding(flags) => {
-                self.forbid(pattern, scope, ScriptRule::Path);
+            ["rewritecond", ref condition @ ..] => self.conditions.add(condition),
+            ["rewriterule", ref rule @ ..] => {
+                let applies = std::mem::take(&mut self.conditions).hold_for_strangers();
+                if let [pattern, _, flags] = *rule
+                    && applies
+                    && is_forbidding(flags)
+                {
+                    self.forbid(pattern, scope, ScriptRule::Path);
+                }
             }
             _ => self.read_access_rule(words, scope),
-        }
-
-        if let [name @ ("rewritecond" | "rewriterule"), ..] = *words {
-            self.has_condition = name == "rewritecond";
         }
     }
 
     /// Rejects the paths that match `pattern`, in a section with this `scope`.
     fn forbid(&mut self, pattern: &str, scope: Option<Protects>, rule: fn(String) -> ScriptRule) {
         if scope_of(pattern) == Protects::Everything {
-            self.close(scope, self.names.clone().map(ScriptRule::Name));
+            self.close(scope, AFTER_ALL_GRANTS, self.names.clone().map(ScriptRule::Name));
         } else {
-            self.close(scope.min(Some(Protects::NamedScripts)), Some(rule(pattern.to_owned())));
+            let scope = scope.min(Some(Protects::NamedScripts));
+            self.close(scope, AFTER_ALL_GRANTS, Some(rule(pattern.to_owned())));
         }
     }
 
     /// Denies access to `scope`. `rule` says which scripts are meant, if not all.
-    fn close(&mut self, scope: Option<Protects>, rule: Option<ScriptRule>) {
+    fn close(&mut self, scope: Option<Protects>, line: LineNumber, rule: Option<ScriptRule>) {
         self.found = self.found.max(scope);
         if scope == Some(Protects::NamedScripts) {
-            self.rules.denied_scripts.extend(rule);
+            self.rules.denied_scripts.extend(rule.map(|rule| (line, rule)));
         }
     }
 
@@ -175,6 +193,7 @@ impl Parser {
         let may_open = !self.sections.iter().any(|section| section.is_conditional);
         let is_of_referer = |name: &str| self.of_referer.iter().any(|own| own == name);
         let directives = self.groups.entry((scope, self.names.clone())).or_default();
+        directives.last_line = self.line;
 
         match *words {
             ["allow", "from", "all"] | ["require", "all", "granted"] if may_open => {
@@ -182,7 +201,8 @@ impl Parser {
                 if scope == Some(Protects::Everything) {
                     self.rules.grants_all = true;
                 } else {
-                    self.rules.allowed_names.extend(self.names.clone());
+                    let grant = self.names.clone().map(|names| (self.line, names));
+                    self.rules.allowed_names.extend(grant);
                 }
             }
             ["allow", "from", client] if may_open => {
@@ -315,6 +335,12 @@ mod tests {
             ("<LimitExcept GET>\nDeny from all\n</LimitExcept>", None),
             ("<Limit PUT>\nDeny from all\n</Limit>", None),
             ("RewriteCond %{HTTP_REFERER} a\nRewriteRule .* - [F]", None),
+            ("RewriteCond %{REMOTE_ADDR} !^10\\.\nRewriteRule .* - [F]", Some(Everything)),
+            ("RewriteCond %{REQUEST_FILENAME} -f\nRewriteRule php$ - [F]", Some(Scripts)),
+            (
+                "RewriteCond %{REMOTE_ADDR} a\nRewriteRule a b\nRewriteRule ^ - [F]",
+                Some(Everything),
+            ),
             ("# Deny from all\nOptions -Indexes\nRequire all granted", None),
         ] {
             assert_eq!(Htaccess::parse(text).protects(), expected, "{text}");
@@ -347,6 +373,21 @@ mod tests {
         for pattern in [r"(?<=a)\.php$", r"(?<!\.jpg|\.png)$", "php$"] {
             let text = section(&format!("FilesMatch {pattern}"));
             assert_eq!(Htaccess::parse(&text).denies(at("a.php"), true), Some(true), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_later_section_for_a_script_decides() {
+        let grant = "<Files *.php>\nRequire all granted\n</Files>\n";
+        let denial = "<Files config.php>\nRequire all denied\n</Files>\n";
+        for (rules, is_denied) in [
+            ([grant, denial], true),
+            ([denial, grant], false),
+            (["RewriteRule ^config - [F]\n", grant], true),
+        ] {
+            let parsed = Htaccess::parse(&rules.concat());
+            assert_eq!(parsed.denies(at("config.php"), true), Some(is_denied), "{rules:?}");
+            assert_eq!(parsed.denies(at("index.php"), true), Some(false), "{rules:?}");
         }
     }
 
