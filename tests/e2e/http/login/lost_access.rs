@@ -370,6 +370,22 @@ fn a_websocket_stays_subject_to_the_route_that_has_handed_it_over() {
 }
 
 #[test]
+fn a_websocket_ends_when_its_next_route_gets_another_name_and_denies_it() {
+    let (origin, folder) = (Origin::start("terminal"), TempDir::new());
+    let config = |name: &str, rules: &str| {
+        let keys = format!("files.root = {:?}\nnext_route.404 = '{name}'", folder.path());
+        let config = Config::http().target(&origin).route("path = '/**'", keys);
+        config.route("handed_over = true", format!("name = '{name}'\npool = 'app'\n{rules}"))
+    };
+    let proxy = start_node(&config("a", ""));
+    let mut socket = Browser::new(proxy.web()).open_websocket_with("");
+    assert!(socket.echoes());
+
+    proxy.reload(config("b", "deny = ['127.0.0.0/8']"));
+    socket.wait_for_close();
+}
+
+#[test]
 fn a_websocket_ends_when_one_of_its_two_routes_loses_its_user() {
     let (origin, folder) = (Origin::start("terminal"), TempDir::new());
     let config = |[first, last]: [&str; 2]| {

@@ -2,7 +2,7 @@
 //!
 //! The request is looked up again after each change. If it has ended on another route than a lookup finds, as
 //! with `next_route`, that route is followed too, by its label. The request is rejected once one of these
-//! routes has a restriction that it did not have at the start, or the lookup finds no route any more.
+//! routes has a restriction that it did not have at the start, or one of them is no longer found.
 
 use std::net::IpAddr;
 
@@ -99,10 +99,14 @@ impl AdmittedRoute {
         {
             routes.push(CurrentRoute { route_match, client, passed: *passed });
         }
-        if let Some((label, passed)) = &self.last
-            && let Some(route_match) = by_label(view, label)
-        {
+
+        let Some((label, passed)) = &self.last else { return routes };
+        if let Some(route_match) = by_label(view, label) {
             routes.push(CurrentRoute { route_match, client, passed: *passed });
+        } else if self.first.is_some() {
+            // The route may have got new restrictions together with a new label.
+            let route_match = RouteMatch::Reject(Reason::NoRoute);
+            routes.push(CurrentRoute { route_match, client, passed: Restrictions(0) });
         }
         routes
     }
