@@ -114,7 +114,7 @@ impl OrderStore {
             let in_use = registry.orders().primaries();
             for (pool, choice) in primaries {
                 if in_use.get(&pool).is_none_or(|own| own.address == choice.address) {
-                    registry.orders().adopt_primary(&pool, choice);
+                    registry.orders().restore_primary(&pool, choice);
                 }
             }
         } else {
@@ -127,7 +127,7 @@ impl OrderStore {
             for (pool, choice) in primaries {
                 registry
                     .orders()
-                    .adopt_primary(&pool, PrimaryChoice { held_since: None, ..choice });
+                    .restore_primary(&pool, PrimaryChoice { held_since: None, ..choice });
             }
             secret.into_iter().for_each(|secret| registry.orders().adopt_secret(secret));
             if config.store_bans {

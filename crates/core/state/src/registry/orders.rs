@@ -7,6 +7,7 @@ use crate::clock::{unix_time, uptime};
 use crate::orders::{DatedOrder, GeneratedSecret, Order, OrderKind, PrimaryChoice, PrimaryHistory};
 use crate::pools::identity::{follow_route, route_keys};
 use crate::pools::pool::PoolEdit;
+use crate::pools::target::Target;
 use crate::store::{ChangeOrigin, Command, ListedOrder, RoutingState};
 
 /// The times that the routing state lacks, since it has no wall clock.
@@ -163,16 +164,35 @@ impl OrderCommands<'_> {
         }
     }
 
-    /// Uses the primary that an earlier process or another node has chosen, unless this node knows that
-    /// it is not one.
+    /// Uses the primary that an earlier process has chosen. Restore the histories first, since they take
+    /// precedence: [`Self::primaries`] misses a primary that is in use only between two calls.
+    pub fn restore_primary(self, pool: &str, choice: PrimaryChoice) {
+        self.adopt_primary_if(pool, choice, |store, target| {
+            !store.has_other_last_primary(pool, target)
+        });
+    }
+
+    /// Uses the primary that another node has chosen, unless this node knows that it is not one.
     pub fn adopt_primary(self, pool: &str, choice: PrimaryChoice) {
+        self.adopt_primary_if(pool, choice, |_, _| true);
+    }
+
+    fn adopt_primary_if(
+        self,
+        pool: &str,
+        choice: PrimaryChoice,
+        is_current: impl Fn(&RoutingState, &Target) -> bool,
+    ) {
         let snapshot = self.0.snapshot();
         let Some(own) = snapshot.pools.get(pool) else { return };
         let found = own.targets.iter().find(|target| target.address.to_string() == choice.address);
         let Some(target) = found else { return };
 
         let mut times = self.0.order_times.lock();
-        if self.0.read(|store| store.is_primary_candidate(pool, target)) {
+        if self
+            .0
+            .read(|store| store.is_primary_candidate(pool, target) && is_current(store, target))
+        {
             times.primaries.insert(pool.to_owned(), choice);
             self.0.select_primary(pool, target.id);
         }

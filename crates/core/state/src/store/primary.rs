@@ -297,6 +297,12 @@ impl RoutingState {
         pools.map(|pool| (pool.name().clone(), used(pool))).collect()
     }
 
+    /// Whether the pool's history has another server as its last primary.
+    pub(crate) fn has_other_last_primary(&self, pool: &str, target: &Target) -> bool {
+        let last = self.pools.get(pool).and_then(|state| state.primary.history.last.as_ref());
+        last.is_some_and(|key| !is_key_of(key, target))
+    }
+
     pub(crate) fn is_primary_candidate(&self, pool: &str, target: &Target) -> bool {
         let state = self.pools.get(pool);
         state.is_some_and(|state| {

@@ -142,6 +142,20 @@ fn a_fail_back_during_a_restart_of_the_balancer_is_followed() {
 }
 
 #[test]
+fn a_stored_choice_that_has_missed_a_failover_does_not_revive_the_replaced_primary() {
+    let old = registry("");
+    assert_eq!(probe(&old, &[(0, OK), (1, REPLICA)]), [0]);
+    let choice = old.orders().primaries().remove("db").unwrap();
+    fail_over(&old);
+
+    let new = registry("");
+    new.orders().restore_primary_histories(old.orders().primary_histories());
+    new.orders().restore_primary("db", choice);
+    assert!(probe(&new, &[(0, OK), (1, LOST), (1, LOST)]).is_empty());
+    assert_eq!(probe(&new, &[(1, OK)]), [1]);
+}
+
+#[test]
 fn a_replaced_primary_stays_unused_although_its_source_has_dropped_it() {
     let registry = with_targets("discover.file = 'running.json'", "");
     let list = |ports: &[u16]| {
