@@ -230,14 +230,20 @@ fn php_source_and_what_an_htaccess_denies_are_missing() {
         root.write(file, "content");
     }
     root.write("data/.htaccess", "Require all denied\n");
-    root.write("data/public/.htaccess", "Require all granted\n");
+    root.write("data/public/debug.log", "content");
+    root.write(
+        "data/public/.htaccess",
+        "Require all granted\n<Files debug.log>\nRequire all denied\n</Files>\n",
+    );
     let files = root.expand("files = { root = '{dir}', listing = true }");
     let open =
         root.expand("files = { root = '{dir}', serve_php_source = true }\nserve_guarded = true");
     let config = Config::http().without_default_pool();
     let proxy = start(config.append(site("admin.test", &files)).append(site("open.test", &open)));
 
-    for path in ["/config.php", "/data/db.sqlite", "/data/deep/a.txt", "/data/"] {
+    for path in
+        ["/config.php", "/data/db.sqlite", "/data/deep/a.txt", "/data/public/debug.log", "/data/"]
+    {
         assert_eq!(get(&proxy, path, &[]).status, 404, "{path}");
         assert_eq!(visit(&proxy, "open.test", path, &[]).status == 200, path != "/data/", "{path}");
     }

@@ -183,7 +183,7 @@ reasons! {
     EndpointMissing "endpoint-missing" [400] "The request names no endpoint, either in x-piko-endpoint or in its host.";
     RouteResponse "route-response" [500] "A route responded directly, without a target.";
     FileMissing "file-missing" [404] "There is no such file.";
-    FileForbidden "file-forbidden" [403] "The process has no permission to read the file, or it is an index file or fallback whose own URL has stricter access rules.";
+    FileForbidden "file-forbidden" [403] "The process has no permission to read the file or an .htaccess above it, or it is an index file or fallback whose own URL has stricter access rules.";
     RewriteForbidden "rewrite-forbidden" [403] "After any `rewrite` or script, the request is for a path or a query that another route rejects, or guards more strictly.";
     GuardsConflict "guards-conflict" [403] "Two routes to the same destination match the request, and each has a guard that the other lacks.";
     FileMethodRefused "file-method-refused" [405] "Files can only be read, with GET or HEAD.";

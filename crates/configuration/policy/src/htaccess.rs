@@ -113,7 +113,7 @@ fn describe(protects: Protects, folder: &str, url: &str) -> String {
     let files = match protects {
         Protects::Everything => "the files",
         Protects::MostFiles => "most files",
-        Protects::NamedScripts | Protects::Scripts => "the scripts",
+        Protects::NamedFiles | Protects::Scripts => "the scripts",
     };
     format!("{files} in {url} are treated as missing, because {folder}.htaccess denies access")
 }

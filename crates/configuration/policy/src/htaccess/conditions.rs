@@ -1,4 +1,6 @@
-//! Decides whether the `RewriteCond` lines before a rule keep strangers away from existing files.
+//! Decides for which existing files the conditions of a rule hold, if a stranger asks for them.
+
+use super::names::{HtaccessPath, Pattern, Subject, has_flag};
 
 /// The variables by which a rule tells its permitted clients from all others.
 const CLIENT_VARIABLES: [&str; 6] = [
@@ -10,39 +12,85 @@ const CLIENT_VARIABLES: [&str; 6] = [
     "%{ssl:ssl_client_verify}",
 ];
 
-/// The conditions so far. All must hold, except that `[OR]` joins a condition with the next one.
-#[derive(Default)]
+#[derive(Debug)]
+enum Condition {
+    Fixed(bool),
+    File(Pattern),
+}
+
+/// All must hold, except that `[OR]` joins a condition with the next one.
+#[derive(Debug, Default)]
 pub(super) struct Conditions {
-    has_failed: bool,
-    /// One of the conditions holds that are joined with the next one.
-    alternative_holds: bool,
+    /// In each group, one condition must hold.
+    groups: Vec<Vec<Condition>>,
+    /// The next `RewriteCond` belongs to the last group.
+    is_joined: bool,
 }
 
 impl Conditions {
-    /// Adds the arguments of a `RewriteCond`, in lower case.
+    /// Adds the arguments of a `RewriteCond`.
     pub(super) fn add(&mut self, arguments: &[&str]) {
-        let holds = std::mem::take(&mut self.alternative_holds) || holds_for_strangers(arguments);
-        let flags = arguments.last().filter(|last| last.starts_with('[')).unwrap_or(&"");
+        let flags = arguments.iter().skip(2).find(|own| own.starts_with('[')).unwrap_or(&"");
+        let condition = Condition::of(arguments, flags);
 
-        if flags.split(['[', ',', ']']).any(|flag| matches!(flag, "or" | "ornext")) {
-            self.alternative_holds = holds;
-        } else {
-            self.has_failed |= !holds;
+        match self.groups.last_mut() {
+            Some(group) if self.is_joined => group.push(condition),
+            _ => self.groups.push(vec![condition]),
         }
+        self.is_joined = has_flag(flags, &["or", "ornext"]);
     }
 
-    pub(super) fn hold_for_strangers(&self) -> bool {
-        !self.has_failed
+    /// Narrows them to the files that each of the patterns selects.
+    pub(super) fn and(mut self, patterns: impl IntoIterator<Item = Pattern>) -> Self {
+        self.groups.extend(patterns.into_iter().map(|pattern| vec![Condition::File(pattern)]));
+        self
+    }
+
+    pub(super) fn hold_for_all_files(&self) -> bool {
+        self.hold_if(Pattern::selects_all)
+    }
+
+    pub(super) fn hold_for_some_files(&self) -> bool {
+        self.hold_if(|_| true)
+    }
+
+    /// In case of doubt, they hold for a script, and for no other file.
+    pub(super) fn hold_for(&self, path: HtaccessPath<'_>, is_script: bool) -> bool {
+        self.hold_if(|pattern| match is_script {
+            true => pattern.may_select(path),
+            false => pattern.surely_selects(path),
+        })
+    }
+
+    fn hold_if(&self, selects: impl Fn(&Pattern) -> bool) -> bool {
+        let holds = |condition: &Condition| match condition {
+            Condition::Fixed(holds) => *holds,
+            Condition::File(pattern) => selects(pattern),
+        };
+        self.groups.iter().all(|group| group.iter().any(holds))
     }
 }
 
-fn holds_for_strangers(arguments: &[&str]) -> bool {
-    match *arguments {
-        ["%{request_filename}" | "%{script_filename}", test, ..] => matches!(test, "-f" | "-s"),
-        // A stranger has none of these but an address, so a test for "not empty" is not against them.
-        [_, "!^$" | "!=", ..] => false,
-        [variable, pattern, ..] => CLIENT_VARIABLES.contains(&variable) && pattern.starts_with('!'),
-        _ => false,
+impl Condition {
+    fn of(arguments: &[&str], flags: &str) -> Self {
+        let [variable, test, ..] = *arguments else { return Self::Fixed(false) };
+        let operand = test.trim_start_matches('!');
+        let is_regex = !operand.starts_with(['-', '=', '<']);
+        let by_url = || Self::File(Pattern::of_rewrite(Subject::Url, test, flags));
+
+        match variable.to_ascii_lowercase().as_str() {
+            "%{request_uri}" if is_regex => by_url(),
+            // The name of a file ends as its URL does, but begins differently.
+            "%{request_filename}" | "%{script_filename}" => {
+                match is_regex && !operand.starts_with("^/") {
+                    true => by_url(),
+                    false => Self::Fixed(matches!(test, "-f" | "-s" | "!-d")),
+                }
+            }
+            // A stranger has none of these but an address, so a test for "not empty" is not against them.
+            _ if matches!(test, "!^$" | "!=") => Self::Fixed(false),
+            variable => Self::Fixed(CLIENT_VARIABLES.contains(&variable) && test.starts_with('!')),
+        }
     }
 }
 
@@ -69,7 +117,7 @@ mod tests {
             for line in lines {
                 conditions.add(&line.split(' ').collect::<Vec<_>>());
             }
-            assert_eq!(conditions.hold_for_strangers(), expected, "{lines:?}");
+            assert_eq!(conditions.hold_for_all_files(), expected, "{lines:?}");
         }
     }
 }

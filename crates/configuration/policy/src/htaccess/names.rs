@@ -1,4 +1,4 @@
-//! Compares the names and paths of files with the patterns of an `.htaccess`, without regard to case.
+//! Compares the names and paths of files with the patterns of an `.htaccess`.
 
 use evenkeel_types::{Regex, find_at_top_level};
 
@@ -11,46 +11,89 @@ pub struct HtaccessPath<'p> {
     pub in_folder: &'p str,
 }
 
-/// An expression that denies scripts, by what it is compared with.
-#[derive(Debug)]
-pub(super) enum ScriptRule {
+/// What a pattern is compared with.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Subject {
     /// `<Files>` and `<FilesMatch>`
-    Name(String),
-    /// `RewriteRule`, whose expression may be negated with `!`.
-    Path(String),
-    /// `RedirectMatch`
-    Url(String),
+    Name,
+    /// `RewriteRule`
+    Path,
+    /// `RedirectMatch` and `RewriteCond`
+    Url,
+}
+
+/// A regular expression that selects files.
+#[derive(Debug, Clone)]
+pub(super) struct Pattern {
+    subject: Subject,
+    regex: String,
+    is_negated: bool,
+    ignores_case: bool,
 }
 
 impl HtaccessPath<'_> {
-    pub(super) fn name(&self) -> &str {
-        self.in_folder.rsplit('/').next().unwrap_or_default()
-    }
-}
-
-impl ScriptRule {
-    /// In case of doubt, the script is denied.
-    pub(super) fn denies(&self, path: HtaccessPath<'_>) -> bool {
-        match self {
-            Self::Name(pattern) => may_match(pattern, path.name()),
-            Self::Path(pattern) => match pattern.strip_prefix('!') {
-                Some(negated) => !surely_matches(negated, path.in_folder),
-                None => may_match(pattern, path.in_folder),
-            },
-            Self::Url(pattern) => may_match(pattern, &format!("/{}", path.in_root)),
+    fn text_of(&self, subject: Subject) -> String {
+        match subject {
+            Subject::Name => self.in_folder.rsplit('/').next().unwrap_or_default().to_owned(),
+            Subject::Path => self.in_folder.to_owned(),
+            Subject::Url => format!("/{}", self.in_root),
         }
     }
 }
 
-/// The text in lower case, except for escapes such as `\S`.
-pub(super) fn lower_case_pattern(text: &str) -> String {
-    let mut is_escaped = false;
-    let mut lower = String::with_capacity(text.len());
-    for own in text.chars() {
-        lower.push(if is_escaped { own } else { own.to_ascii_lowercase() });
-        is_escaped = own == '\\' && !is_escaped;
+impl Pattern {
+    pub(super) fn new(subject: Subject, regex: &str) -> Self {
+        Self { subject, regex: regex.to_owned(), is_negated: false, ignores_case: false }
     }
-    lower
+
+    /// A pattern of `mod_rewrite`, which a leading `!` negates.
+    pub(super) fn of_rewrite(subject: Subject, text: &str, flags: &str) -> Self {
+        let negated = text.strip_prefix('!');
+        Self {
+            is_negated: negated.is_some(),
+            ignores_case: has_flag(flags, &["nc", "nocase"]),
+            ..Self::new(subject, negated.unwrap_or(text))
+        }
+    }
+
+    /// Whether it is one of the usual ways to write "any file", such as `^(.*)$`.
+    pub(super) fn selects_all(&self) -> bool {
+        let names_nothing = self.regex.chars().all(|own| "^$.*+()/".contains(own));
+        let sample = HtaccessPath { in_root: "folder/file", in_folder: "file" };
+        names_nothing && !self.is_negated && self.surely_selects(sample)
+    }
+
+    /// Whether Apache would select the file.
+    pub(super) fn surely_selects(&self, path: HtaccessPath<'_>) -> bool {
+        let text = path.text_of(self.subject);
+        matches(&self.regex, &text, self.ignores_case) == Some(!self.is_negated)
+    }
+
+    /// Whether it would select the file as it is spelled, or if letter case is ignored.
+    pub(super) fn selects_in_any_case(&self, path: HtaccessPath<'_>) -> bool {
+        self.surely_selects(path)
+            || Self { ignores_case: true, ..self.clone() }.surely_selects(path)
+    }
+
+    /// Also true in case of doubt. An expression that cannot be evaluated counts if it seems to be about PHP.
+    pub(super) fn may_select(&self, path: HtaccessPath<'_>) -> bool {
+        let text = path.text_of(self.subject);
+        if self.is_negated {
+            return matches(&self.regex, &text, self.ignores_case) != Some(true);
+        }
+
+        let wider = without_groups(&without_groups(&self.regex, "(?!"), "(?<!");
+        [self.ignores_case, true].into_iter().any(|ignores_case| {
+            matches(&self.regex, &text, ignores_case)
+                .or_else(|| matches(&wider, &text, ignores_case))
+                .unwrap_or_else(|| self.regex.to_ascii_lowercase().contains("ph"))
+        })
+    }
+}
+
+/// Whether flags such as `[NC,L]` have one of these names, which are in lower case.
+pub(super) fn has_flag(flags: &str, names: &[&str]) -> bool {
+    flags.to_ascii_lowercase().split(['[', ',', ']']).any(|flag| names.contains(&flag))
 }
 
 /// Characters other than `*`, `?` and classes stand for themselves.
@@ -73,26 +116,15 @@ pub(super) fn regex_of_glob(glob: &str) -> String {
     regex + "$"
 }
 
-/// Whether an expression in lower case is sure to match.
-pub(super) fn surely_matches(pattern: &str, text: &str) -> bool {
-    compile(pattern).is_some_and(|regex| regex.matches(text.to_ascii_lowercase().as_bytes()))
-}
-
-/// An expression that cannot be evaluated counts as a match if it seems to be about PHP.
-fn may_match(pattern: &str, text: &str) -> bool {
-    let wider = || without_groups(&without_groups(pattern, "(?!"), "(?<!");
-    match compile(pattern).or_else(|| compile(&wider())) {
-        Some(regex) => regex.matches(text.to_ascii_lowercase().as_bytes()),
-        None => pattern.contains("ph"),
-    }
-}
-
 /// `None` if the expression is invalid, or has a look-ahead after its beginning.
-fn compile(pattern: &str) -> Option<Regex> {
-    match pattern.strip_prefix("^(?!") {
-        Some(rest) => Regex::whole(&format!("(?!{rest}.*")).ok(),
-        None => Regex::anywhere(pattern).ok(),
-    }
+fn matches(pattern: &str, text: &str, ignores_case: bool) -> Option<bool> {
+    let regex = match (pattern.strip_prefix("^(?!"), ignores_case) {
+        (Some(rest), false) => Regex::whole(&format!("(?!{rest}.*")),
+        (Some(rest), true) => Regex::whole_ignore_case(&format!("(?!{rest}.*")),
+        (None, false) => Regex::anywhere(pattern),
+        (None, true) => Regex::anywhere(&format!("(?i){pattern}")),
+    };
+    Some(regex.ok()?.matches(text.as_bytes()))
 }
 
 /// Removes the groups that begin with `opening`. Without a negative look-around, an expression matches more.

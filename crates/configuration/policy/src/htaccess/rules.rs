@@ -3,28 +3,38 @@
 use std::collections::BTreeMap;
 
 use super::conditions::Conditions;
-use super::names::{HtaccessPath, ScriptRule, lower_case_pattern, regex_of_glob, surely_matches};
+use super::names::{HtaccessPath, Pattern, Subject, has_flag, regex_of_glob};
 
 /// What an `.htaccess` keeps from clients.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Protects {
-    /// The scripts that match a pattern.
-    NamedScripts,
+    /// The files that match a pattern.
+    NamedFiles,
     Scripts,
     /// Everything but the files that it allows by name.
     MostFiles,
     Everything,
 }
 
-/// The access rules in an `.htaccess`, as far as they apply to a whole folder.
+/// The access rules in an `.htaccess`.
 #[derive(Debug, Default)]
 pub struct Htaccess {
     protects: Option<Protects>,
     /// It opens its folder again.
     grants_all: bool,
-    /// Regular expressions for the names that it allows, in lower case.
-    allowed_names: Vec<(LineNumber, String)>,
-    denied_scripts: Vec<(LineNumber, ScriptRule)>,
+    allowed_names: Vec<(LineNumber, Pattern)>,
+    denials: Vec<Denial>,
+    /// The files that a `RewriteRule` with `[L]` keeps from all later ones.
+    passed_files: Vec<Conditions>,
+}
+
+/// A rule that denies some files.
+#[derive(Debug)]
+struct Denial {
+    line: LineNumber,
+    files: Conditions,
+    /// How many of [`Htaccess::passed_files`] are exempt from it.
+    exemptions: usize,
 }
 
 /// Where a rule stands. Of two sections for the same file, Apache obeys the later one.
@@ -37,24 +47,28 @@ impl Htaccess {
     /// Whether it denies access to this file or folder; `None` if it leaves that to the
     /// folder above.
     pub fn denies(&self, path: HtaccessPath<'_>, is_script: bool) -> Option<bool> {
-        let grants = self.allowed_names.iter().filter(|(_, own)| surely_matches(own, path.name()));
+        let grants = self.allowed_names.iter().filter(|(_, own)| own.selects_in_any_case(path));
         let last_grant = grants.map(|(line, _)| *line).max();
-        let is_denied =
-            |(line, rule): &(LineNumber, ScriptRule)| Some(*line) > last_grant && rule.denies(path);
+        let is_denied = |denial: &Denial| {
+            let mut exempt = self.passed_files.iter().take(denial.exemptions);
+            Some(denial.line) > last_grant
+                && denial.files.hold_for(path, is_script)
+                && !exempt.any(|files| files.hold_for(path, false))
+        };
 
         match self.protects {
             Some(Protects::Everything) => Some(true),
             Some(Protects::Scripts) if is_script => Some(true),
-            _ if is_script && self.denied_scripts.iter().any(is_denied) => Some(true),
+            _ if self.denials.iter().any(is_denied) => Some(true),
             _ if last_grant.is_some() => Some(false),
             Some(Protects::MostFiles) => Some(true),
             _ => self.grants_all.then_some(false),
         }
     }
 
-    /// What it keeps from clients. Rules that deny only some scripts do not count.
+    /// What it keeps from clients. Rules that deny only some files do not count.
     pub(super) fn protects(&self) -> Option<Protects> {
-        if self.protects != Some(Protects::NamedScripts) {
+        if self.protects != Some(Protects::NamedFiles) {
             return self.protects;
         }
 
@@ -90,7 +104,7 @@ impl Htaccess {
     /// Understands the usual ways to close a folder in Apache 2.2 and 2.4.
     pub fn parse(text: &str) -> Self {
         let mut parser = Parser::default();
-        for line in lower_case_pattern(text).lines() {
+        for line in text.lines() {
             let line = line.replace(['"', '\'', '>'], " ");
             parser.line += 1;
             parser.read(&line.split_whitespace().collect::<Vec<_>>());
@@ -98,7 +112,8 @@ impl Htaccess {
 
         for ((scope, names), directives) in std::mem::take(&mut parser.groups) {
             if directives.closes() {
-                parser.close(scope, directives.last_line, names.map(ScriptRule::Name));
+                let files = Conditions::default().and(names.as_deref().map(name_pattern));
+                parser.close(scope, Denial { line: directives.last_line, files, exemptions: 0 });
             }
         }
 
@@ -129,9 +144,12 @@ struct Parser {
 }
 
 impl Parser {
-    fn read(&mut self, words: &[&str]) {
+    /// Directives and keywords may be in any case, but patterns tell the cases apart.
+    fn read(&mut self, written: &[&str]) {
         let scopes = self.sections.iter().map(|section| section.scope);
         let scope = scopes.min().unwrap_or(Some(Protects::Everything));
+        let line = written.join(" ").to_ascii_lowercase();
+        let words: &[&str] = &line.split_whitespace().collect::<Vec<_>>();
 
         match *words {
             [end, ..] if end.starts_with("</") => {
@@ -140,12 +158,15 @@ impl Parser {
                     self.names = None;
                 }
             }
-            ["<files" | "<filesmatch", .., pattern] => {
+            ["<files" | "<filesmatch", _, ..] => {
+                let text = written[written.len() - 1];
                 let is_regex = words[0] == "<filesmatch" || words.contains(&"~");
-                self.names =
-                    Some(if is_regex { pattern.to_owned() } else { regex_of_glob(pattern) });
-                self.sections
-                    .push(Section { scope: Some(scope_of(pattern)), is_conditional: false });
+                let regex = if is_regex { text.to_owned() } else { regex_of_glob(text) };
+
+                let is_for_all = name_pattern(&regex).selects_all();
+                let scope = if is_for_all { Protects::Everything } else { Protects::NamedFiles };
+                self.sections.push(Section { scope: Some(scope), is_conditional: false });
+                self.names = Some(regex);
             }
             [begin, ..] if begin.starts_with('<') => self.sections.push(Section::of(words)),
             ["setenvif" | "setenvifnocase", "referer", .., variable] => {
@@ -154,38 +175,50 @@ impl Parser {
             ["php_flag" | "php_admin_flag", "engine", "off" | "0"] => {
                 self.found = self.found.max(Some(Protects::Scripts));
             }
-            ["redirectmatch", "403" | "404", pattern] => {
-                self.forbid(pattern, scope, ScriptRule::Url);
+            ["redirectmatch", "403" | "404", _] => {
+                let pattern = Pattern::new(Subject::Url, written[2]);
+                self.forbid(scope, Conditions::default().and(Some(pattern)), 0);
             }
-            ["rewritecond", ref condition @ ..] => self.conditions.add(condition),
-            ["rewriterule", ref rule @ ..] => {
-                let applies = std::mem::take(&mut self.conditions).hold_for_strangers();
-                if let [pattern, _, flags] = *rule
-                    && applies
-                    && is_forbidding(flags)
-                {
-                    self.forbid(pattern, scope, ScriptRule::Path);
-                }
-            }
+            ["rewritecond", ..] => self.conditions.add(&written[1..]),
+            ["rewriterule", ..] => self.read_rewrite_rule(&written[1..], scope),
             _ => self.read_access_rule(words, scope),
         }
     }
 
-    /// Rejects the paths that match `pattern`, in a section with this `scope`.
-    fn forbid(&mut self, pattern: &str, scope: Option<Protects>, rule: fn(String) -> ScriptRule) {
-        if scope_of(pattern) == Protects::Everything {
-            self.close(scope, AFTER_ALL_GRANTS, self.names.clone().map(ScriptRule::Name));
-        } else {
-            let scope = scope.min(Some(Protects::NamedScripts));
-            self.close(scope, AFTER_ALL_GRANTS, Some(rule(pattern.to_owned())));
+    fn read_rewrite_rule(&mut self, arguments: &[&str], scope: Option<Protects>) {
+        let conditions = std::mem::take(&mut self.conditions);
+        let [regex, substitution, flags] = *arguments else { return };
+        let files = conditions.and(Some(Pattern::of_rewrite(Subject::Path, regex, flags)));
+        if !files.hold_for_some_files() {
+            return;
+        }
+
+        if has_flag(flags, &["f", "forbidden", "r=403", "r=404"]) {
+            self.forbid(scope, files, self.rules.passed_files.len());
+        } else if substitution == "-"
+            && has_flag(flags, &["l", "last", "end"])
+            && !has_flag(flags, &["g", "gone"])
+            && !flags.to_ascii_lowercase().contains("r=")
+            && scope == Some(Protects::Everything)
+            && !self.sections.iter().any(|section| section.is_conditional)
+        {
+            self.rules.passed_files.push(files);
         }
     }
 
-    /// Denies access to `scope`. `rule` says which scripts are meant, if not all.
-    fn close(&mut self, scope: Option<Protects>, line: LineNumber, rule: Option<ScriptRule>) {
+    /// Rejects `files`, in a section with this `scope`. See [`Denial::exemptions`].
+    fn forbid(&mut self, scope: Option<Protects>, files: Conditions, exemptions: usize) {
+        let is_for_all = exemptions == 0 && files.hold_for_all_files();
+        let scope = if is_for_all { scope } else { scope.min(Some(Protects::NamedFiles)) };
+        let files = files.and(self.names.as_deref().map(name_pattern));
+        self.close(scope, Denial { line: AFTER_ALL_GRANTS, files, exemptions });
+    }
+
+    /// Denies access to `scope`. `denial` says which files are meant, if not all.
+    fn close(&mut self, scope: Option<Protects>, denial: Denial) {
         self.found = self.found.max(scope);
-        if scope == Some(Protects::NamedScripts) {
-            self.rules.denied_scripts.extend(rule.map(|rule| (line, rule)));
+        if scope == Some(Protects::NamedFiles) {
+            self.rules.denials.push(denial);
         }
     }
 
@@ -201,7 +234,7 @@ impl Parser {
                 if scope == Some(Protects::Everything) {
                     self.rules.grants_all = true;
                 } else {
-                    let grant = self.names.clone().map(|names| (self.line, names));
+                    let grant = self.names.as_deref().map(|names| (self.line, name_pattern(names)));
                     self.rules.allowed_names.extend(grant);
                 }
             }
@@ -263,13 +296,8 @@ impl Directives {
     }
 }
 
-fn scope_of(pattern: &str) -> Protects {
-    let matches_all = pattern.chars().all(|own| "^$.*+()/".contains(own));
-    if matches_all { Protects::Everything } else { Protects::NamedScripts }
-}
-
-fn is_forbidding(flags: &str) -> bool {
-    flags.split(['[', ',', ']']).any(|flag| matches!(flag, "f" | "forbidden" | "r=403" | "r=404"))
+fn name_pattern(regex: &str) -> Pattern {
+    Pattern::new(Subject::Name, regex)
 }
 
 #[cfg(test)]
@@ -341,6 +369,10 @@ mod tests {
                 "RewriteCond %{REMOTE_ADDR} a\nRewriteRule a b\nRewriteRule ^ - [F]",
                 Some(Everything),
             ),
+            (
+                "RewriteCond %{REMOTE_ADDR} ^10\nRewriteRule ^ - [L]\nRewriteRule ^ - [F]",
+                Some(Everything),
+            ),
             ("# Deny from all\nOptions -Indexes\nRequire all granted", None),
         ] {
             assert_eq!(Htaccess::parse(text).protects(), expected, "{text}");
@@ -359,6 +391,8 @@ mod tests {
             (section(r"FilesMatch ^(?!index\.php$).*\.php$"), "other.php"),
             (section(r"FilesMatch \.tpl(\.php)?$|^(\.(?!well-known).*|Tag)$"), "a.tpl.php"),
             (r"RewriteRule \.class\.php$ - [F]".to_owned(), "a.class.php"),
+            (section(r"FilesMatch ^c[^A-Z]+\.php$"), "config.php"),
+            ("RewriteCond %{REQUEST_URI} !/index\nRewriteRule php$ - [F]".to_owned(), "a.php"),
             (section("Files config.php"), "sub/config.php"),
             (r"RewriteRule ^(lib|vendor).*\.php$ - [F]".to_owned(), "lib/a.php"),
             (r"RewriteRule ^(?:build|config)/.* - [R=404,L]".to_owned(), "config/index.php"),
@@ -373,6 +407,45 @@ mod tests {
         for pattern in [r"(?<=a)\.php$", r"(?<!\.jpg|\.png)$", "php$"] {
             let text = section(&format!("FilesMatch {pattern}"));
             assert_eq!(Htaccess::parse(&text).denies(at("a.php"), true), Some(true), "{text}");
+        }
+    }
+
+    #[test]
+    fn a_pattern_denies_the_other_files_that_apache_denies() {
+        let section = |begin: &str| format!("<{begin}>\nRequire all denied\n</Files>");
+        let rule = |conditions: &str| format!("RewriteCond {conditions}\nRewriteRule .* - [F]");
+        for (text, denied, served) in [
+            (section("Files debug.log"), "sub/debug.log", "Debug.log"),
+            (section(r"FilesMatch \.(?i:sql|zip)$"), "dump.SQL", "a.css"),
+            (section(r"FilesMatch ^[A-Z]+\.txt$"), "README.txt", "robots.txt"),
+            (section("FilesMatch ^[^A-Z]"), "key.txt", "Logo.png"),
+            (r"RewriteRule \.sql$ - [F,NC]".to_owned(), "dump.SQL", "a.css"),
+            (r"RewriteRule !\.(css|js)$ - [F]".to_owned(), "a.db", "a.css"),
+            ("RedirectMatch 404 /Private/".to_owned(), "Private/a.txt", "private/a.txt"),
+            (rule("%{REQUEST_URI} !^/app/public/"), "a.txt", "public/a.txt"),
+            (rule(r"%{REQUEST_FILENAME} !\.png$ [NC]"), "a.txt", "a.PNG"),
+            (rule("%{REQUEST_URI} txt$ [OR]\nRewriteCond %{HTTP_REFERER} x"), "a.txt", "a.css"),
+            (rule("%{REQUEST_URI} txt$\nRewriteCond %{REMOTE_ADDR} !^10"), "a.txt", "a.css"),
+            ("RewriteRule css$ - [L]\nRewriteRule .* - [F]".to_owned(), "a.txt", "a.css"),
+            ("RewriteRule txt$ - [F]\nRewriteRule . - [L]".to_owned(), "a.txt", "a.css"),
+            (section("Files .*"), ".key", "a.css"),
+            ("<Files *.txt>\nRewriteRule key - [F]\n</Files>".to_owned(), "key.txt", "key.png"),
+        ] {
+            let rules = Htaccess::parse(&text);
+            assert_eq!(rules.denies(at(denied), false), Some(true), "{text}");
+            assert_eq!(rules.denies(at(served), false), None, "{text}");
+        }
+
+        for text in [
+            "RewriteRule ^$ - [F]",
+            "RedirectMatch 403 /$",
+            "RewriteCond %{REQUEST_FILENAME} -f\nRewriteRule ^ - [L]\nRewriteRule ^ - [R=404]",
+            "RewriteCond %{HTTP_REFERER} !a.test\nRewriteRule png$ - [F]",
+            "RewriteCond %{REQUEST_FILENAME} !-f\nRewriteRule png$ - [R=404]",
+            "RewriteCond %{REQUEST_URI} png$\nRewriteCond %{QUERY_STRING} a\nRewriteRule . - [F]",
+            "<FilesMatch (?<!logo)\\.png$>\nRequire all denied\n</FilesMatch>",
+        ] {
+            assert_eq!(Htaccess::parse(text).denies(at("logo.png"), false), None, "{text}");
         }
     }
 
