@@ -129,6 +129,24 @@ fn a_rolling_restart_waits_for_each_server_in_a_pool_without_probes() {
 }
 
 #[test]
+fn an_error_at_the_home_page_keeps_a_target_out_only_if_another_does_better() {
+    let failing =
+        || ScriptedServer::responding_with("HTTP/1.1 500 Oops\r\ncontent-length: 0\r\n\r\n");
+    let (own, alike, working) = (failing(), failing(), Origin::start("working"));
+
+    for (other, expected) in [(alike.to_string(), 0), (working.to_string(), 1)] {
+        let proxy = start(Config::http().targets([own.to_string(), other]));
+        let run = |line: String| run_cli_on(&proxy, &line.split(' ').collect::<Vec<_>>());
+
+        run(format!("target drain app {own}")).expect_success();
+        let enabled = run(format!("target enable app {own} --timeout 200ms"));
+        assert_eq!(enabled.code, Some(expected), "{enabled:?}");
+        assert!(enabled.stderr.contains("probe-status"), "{enabled:?}");
+        assert_eq!(proxy.admin.target("app", &own).state == TargetState::Draining, expected == 1);
+    }
+}
+
+#[test]
 fn a_post_reaches_a_server_that_accepts_one_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy = start(Config::http().target(listener.local_addr().unwrap()));

@@ -140,22 +140,42 @@ fn await_server(
     }
 
     let begun = Instant::now();
-    let probe_path = format!("{}/probe", path(place));
-    loop {
-        let failures: Vec<FailedProbe> = match client.submit(ChangeRequest::post(&probe_path)) {
+    let FailedProbe { target, probe, reason, .. } = loop {
+        match probe_once(client, &path(place)) {
             Err(error) if is_away(&error) => return Ok(()),
-            failures => failures?,
-        };
-        let Some(FailedProbe { probe, reason, .. }) = failures.first() else { return Ok(()) };
-
-        if begun.elapsed() >= timeout {
-            return Err(CliError::failed(format!(
-                "{} in {} has not passed a probe ({probe}: {reason}); add `--timeout 0` to enable it all the same",
-                place.address, place.pool
-            )));
+            Err(error) => return Err(error.into()),
+            Ok(None) => return Ok(()),
+            Ok(Some(failure)) if begun.elapsed() >= timeout => break failure,
+            Ok(Some(_)) => std::thread::sleep(POLL_INTERVAL),
         }
-        std::thread::sleep(POLL_INTERVAL);
+    };
+
+    // Some applications never serve the path of the probe, which nobody has chosen.
+    let problem =
+        format!("{} in {} has not passed a probe ({probe}: {reason})", place.address, place.pool);
+    if reason == Reason::ProbeStatus.as_str() && !another_passes(client, &pool.name, &target)? {
+        output::warning(&format!("{problem}, but it responds, and no other target does better"));
+        return Ok(());
     }
+    Err(CliError::failed(format!("{problem}; add `--timeout 0` to enable it all the same")))
+}
+
+/// Probes the target with this path in the API. Returns the failure, if there is one.
+fn probe_once(client: &mut ApiClient, path: &str) -> Result<Option<FailedProbe>, ApiError> {
+    let failures: Vec<FailedProbe> =
+        client.submit(ChangeRequest::post(&format!("{path}/probe")))?;
+    Ok(failures.into_iter().next())
+}
+
+/// Whether a regular target of the pool passes a probe, other than the one at `address`.
+fn another_passes(client: &mut ApiClient, pool: &str, address: &str) -> Result<bool, ApiError> {
+    let targets: Vec<ApiTarget> = client.read(&targets_path(pool))?;
+    for other in targets.iter().filter(|other| !other.emergency && other.address != address) {
+        if probe_once(client, &target_path(pool, &other.address))?.is_none() {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Waits until an enabled target has passed a probe, if its pool has any.
