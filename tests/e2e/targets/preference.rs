@@ -175,18 +175,28 @@ fn a_machine_that_is_off_loses_its_connections_and_fails_its_udp_probes() {
     let _datagram_server = far.enter(|| std::net::UdpSocket::bind("10.9.0.2:2").unwrap());
 
     near.enter(|| {
-        let mut config = Config::tcp().target("10.9.0.2:1").pool("health = true");
+        let backup = ScriptedServer::echo("backup");
+        let mut config = Config::tcp()
+            .target("10.9.0.2:1")
+            .target_with(&backup, "priority = 1")
+            .pool("health = true")
+            .add_listener("only", "tcp", "only", "")
+            .add_pool("only", ["10.9.0.2:1"], "health = true");
         for (name, health) in [("any", "true"), ("udp", "{ check = 'udp', fall = 1 }")] {
             config = config.add_listener(name, "udp", name, "");
             config = config.add_pool(name, ["10.9.0.2:2"], &format!("health = {health}"));
         }
         let proxy = start(config);
         let all_are = |state| {
-            ["app", "any", "udp"].iter().all(|pool| proxy.admin.targets(pool)[0].state == state)
+            ["app", "only", "any", "udp"]
+                .iter()
+                .all(|pool| proxy.admin.targets(pool)[0].state == state)
         };
         wait_until("all to be up", WAIT_TIMEOUT, || all_are(Up));
         let sender = TcpStream::connect(proxy.web()).unwrap();
-        wait_until("the relay", WAIT_TIMEOUT, || proxy.admin.targets("app")[0].in_flight == 1);
+        let _without_alternative = TcpStream::connect(proxy.listener_addr("only")).unwrap();
+        let is_relaying = |pool| proxy.admin.targets(pool)[0].in_flight == 1;
+        wait_until("the relays", WAIT_TIMEOUT, || is_relaying("app") && is_relaying("only"));
 
         far.ip(&["address", "flush", "dev", &device]).unwrap();
         near.ip(&["neighbour", "flush", "all"]).unwrap();
@@ -194,5 +204,8 @@ fn a_machine_that_is_off_loses_its_connections_and_fails_its_udp_probes() {
             (&sender).write(b"line").is_err()
         });
         wait_until("all to be down", 2 * WAIT_TIMEOUT, || all_are(Down));
+
+        std::thread::sleep(Duration::from_secs(5));
+        assert!(is_relaying("only"));
     });
 }

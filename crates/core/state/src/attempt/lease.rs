@@ -37,6 +37,9 @@ use crate::select::selection::{Selection, release_permit};
 use crate::status::error_detail::ErrorDetail;
 use crate::worker::{PoolRef, Worker};
 
+/// A client that can reach no other target gains nothing by reconnecting, and the network may return.
+const SILENCE_WITHOUT_ALTERNATIVE: Duration = Duration::from_secs(60);
+
 /// The released name that log filters select, which differs from this module's path.
 const LOG_MODULE: &str = "evenkeel_state::select::lease";
 
@@ -159,16 +162,16 @@ impl Lease {
         lease: Option<&'l Self>,
         is_gone: impl AsyncFn(&TargetLive, Duration) -> bool + 'l,
     ) -> impl Future<Output = Reason> {
-        let timeout = |lease: &Self| lease.pool.config.retry.ack_timeout;
-        let probed =
-            lease.filter(|lease| lease.pool.config.health.is_some() && !timeout(lease).is_zero());
+        let probed = lease.filter(|lease| {
+            lease.pool.config.health.is_some() && !lease.pool.config.retry.ack_timeout.is_zero()
+        });
 
         let mut went_down = Self::went_down(lease);
         let mut vanished = probed.map(|lease| {
             Box::pin(async move {
                 loop {
                     lease.live().until_down().await;
-                    if is_gone(lease.live(), timeout(lease)).await {
+                    if is_gone(lease.live(), lease.longest_silence()).await {
                         return Reason::TargetDown;
                     }
                 }
@@ -179,6 +182,17 @@ impl Lease {
             (Poll::Pending, Some(vanished)) => vanished.as_mut().poll(cx),
             (polled, _) => polled,
         })
+    }
+
+    /// How long a target that is down may acknowledge nothing.
+    fn longest_silence(&self) -> Duration {
+        let timeout = self.pool.config.retry.ack_timeout;
+        let is_other_up =
+            |other: &Arc<Target>| other.id != self.target().id && !other.live.is_down();
+        match self.pool.targets.iter().any(is_other_up) {
+            true => timeout,
+            false => timeout.max(SILENCE_WITHOUT_ALTERNATIVE),
+        }
     }
 
     #[inline]
