@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use evenkeel_config::edit::AdminState;
@@ -39,6 +40,8 @@ pub(super) struct PrimarySelection {
     addresses: Vec<SocketAddr>,
     /// Why the last probe failed, for each target whose last probe did.
     failed_probes: IdMap<TargetId, Reason>,
+    /// The database that has last passed a probe of each target.
+    servers: IdMap<TargetId, NonZeroU64>,
     /// The targets that have been replicas or were enabled since they were last in use.
     trusted: BTreeSet<TargetId>,
     pub(super) history: PrimaryHistory,
@@ -108,6 +111,10 @@ impl PrimarySelection {
     fn update_members(&mut self, config: &evenkeel_config::Pool, targets: &[Arc<Target>]) {
         let failed = |target: &Target| Some((target.id, *self.failed_probes.get(&target.id)?));
         self.failed_probes = targets.iter().filter_map(|target| failed(target)).collect();
+        let server =
+            |target: &Target| target.live.server().or(self.servers.get(&target.id).copied());
+        self.servers =
+            targets.iter().filter_map(|target| Some((target.id, server(target)?))).collect();
         self.trusted.retain(|id| targets.iter().any(|target| target.id == *id));
         for target in targets {
             if self.is_replica(target) {
@@ -236,8 +243,14 @@ impl PrimarySelection {
         }
         self.addresses = primary.resolved().to_vec();
 
+        // Two agents or connection poolers may lead to one server.
+        let server = primary.live.server();
+        let leads_elsewhere = |target: &Target| {
+            Some(target.id) != selected
+                && (server.is_none() || self.servers.get(&target.id) != server.as_ref())
+        };
         let targets = targets.iter_mut().filter_map(Arc::get_mut);
-        targets.filter(|one| Some(one.id) != selected && !one.emergency).for_each(close_sessions);
+        targets.filter(|one| leads_elsewhere(one) && !one.emergency).for_each(close_sessions);
     }
 
     /// An ejection or a lost probe is no reason to change the primary, but another role is.

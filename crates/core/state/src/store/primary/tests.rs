@@ -124,6 +124,22 @@ fn two_ways_to_one_server_stand_in_for_each_other() {
 }
 
 #[test]
+fn sessions_stay_when_another_way_to_their_server_takes_over() {
+    for (other_server, closings) in [(7, 0), (8, 1)] {
+        let registry = registry("");
+        let targets = || registry.snapshot().pools["db"].targets.clone();
+        targets()[0].live.set_server(NonZeroU64::new(7));
+        targets()[1].live.set_server(NonZeroU64::new(other_server));
+        assert_eq!(probe(&registry, &[(0, OK), (1, OK)]), [0]);
+
+        targets()[0].live.set_server(None);
+        order(&registry, "10.0.0.1:1", AdminState::Draining);
+        assert_eq!(probe(&registry, &[]), [1]);
+        assert_eq!(targets()[0].times_down, closings);
+    }
+}
+
+#[test]
 fn servers_that_run_in_turns_may_fail_back() {
     let registry = registry("");
     assert_eq!(probe(&registry, &[(1, LOST), (1, LOST), (0, OK)]), [0]);
