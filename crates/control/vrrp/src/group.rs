@@ -32,7 +32,8 @@ pub(crate) struct Report {
     pub(crate) is_testing: bool,
     /// See [`Preemption::delay`].
     pub(crate) delay: Duration,
-    /// Its firewall has dropped clients, and has admitted none since.
+    /// Its firewall has dropped clients or its `on_change` has failed, and neither has worked since. Only an
+    /// active machine can show that they work, so this does not keep it from succeeding a worse one.
     pub(crate) may_drop_clients: bool,
     pub(crate) availability: Availability,
     /// How many routers the configuration has in the group.
@@ -342,8 +343,7 @@ impl Group {
         self.peers.expire(now);
         self.pools = self.merged_pools();
         self.machine.faults = tally.of_machine().score().faults();
-        self.machine.is_available =
-            availability == Availability::Available && !may_drop_clients && !self.is_stopping;
+        self.machine.is_available = availability == Availability::Available && !self.is_stopping;
 
         let own = self.own(now);
         preemption.may_serve_less = may_drop_clients || self.peers.would_lose_pool(own);

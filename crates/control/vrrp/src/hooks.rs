@@ -16,9 +16,31 @@ use tracing::warn;
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pauses before it is run again after a failure.
 const HOOK_BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), HOOK_TIMEOUT);
+/// How long a failed claim counts against a backup, which cannot repeat it.
+const FAULT_TIME: Duration = Duration::from_secs(60);
 
 type HookFuture = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send>>;
 type ConfigReceiver = watch::Receiver<Arc<VirtualRouter>>;
+
+/// Whether `on_change` can make this machine active.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) enum Claim {
+    #[default]
+    Works,
+    /// With the error.
+    Fails(String),
+    /// It has failed more than [`FAULT_TIME`] ago, and has not been tried since.
+    Unproven,
+}
+
+impl Claim {
+    pub(crate) fn error(&self) -> Option<&str> {
+        match self {
+            Self::Fails(error) => Some(error),
+            Self::Works | Self::Unproven => None,
+        }
+    }
+}
 
 /// Runs the operator's programs.
 #[derive(Debug, Clone)]
@@ -53,16 +75,15 @@ impl HookRunner {
 
     /// Runs `on_change` with the latest role until it succeeds. Only one runs at a time, so the
     /// last to finish had the current role. Notifies `outdated` if a run for the active role ends
-    /// after that role was lost. `claim_error` is set from the second failed run for the active role
-    /// until one succeeds.
+    /// after that role was lost. `claim` fails from the second failed run for the active role.
     pub(crate) async fn run_on_change(
         &self,
         configs: ConfigReceiver,
         mut roles: watch::Receiver<RouterRole>,
         outdated: &Notify,
-        claim_error: watch::Sender<Option<String>>,
+        claim: watch::Sender<Claim>,
     ) {
-        while roles.changed().await.is_ok() {
+        while next_role(&mut roles, &claim).await.is_ok() {
             let mut pause = HOOK_BACKOFF.first;
             let mut has_claim_failed = false;
             loop {
@@ -79,8 +100,10 @@ impl HookRunner {
                     outdated.notify_one();
                 }
                 if was_active && (outcome.is_ok() || has_claim_failed) {
-                    let error = outcome.as_ref().err();
-                    claim_error.send_replace(error.map(|error| format!("on_change: {error}")));
+                    claim.send_replace(match &outcome {
+                        Ok(()) => Claim::Works,
+                        Err(error) => Claim::Fails(format!("on_change: {error}")),
+                    });
                 }
                 has_claim_failed = was_active && outcome.is_err();
                 let Err(error) = outcome else { break };
@@ -102,5 +125,35 @@ impl HookRunner {
         };
         let outcome = timeout(time, (self.run)(argv)).await.or(Err(timeout_message))?;
         outcome.map_err(|error| error.to_string())
+    }
+}
+
+/// Waits until the role changes. Meanwhile, a failed claim ceases to be a fault.
+async fn next_role(
+    roles: &mut watch::Receiver<RouterRole>,
+    claim: &watch::Sender<Claim>,
+) -> Result<(), watch::error::RecvError> {
+    if claim.borrow().error().is_some() {
+        if let Ok(changed) = timeout(FAULT_TIME, roles.changed()).await {
+            return changed;
+        }
+        claim.send_replace(Claim::Unproven);
+    }
+    roles.changed().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_failed_claim_is_a_fault_of_a_backup_for_a_minute() {
+        let (_role, mut roles) = watch::channel(RouterRole::Backup);
+        for (seconds, expected) in [(59, Claim::Fails("no".into())), (61, Claim::Unproven)] {
+            let claim = watch::Sender::new(Claim::Fails("no".into()));
+            let waiting = next_role(&mut roles, &claim);
+            assert!(timeout(Duration::from_secs(seconds), waiting).await.is_err());
+            assert_eq!(*claim.borrow(), expected);
+        }
     }
 }

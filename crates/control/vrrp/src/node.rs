@@ -25,7 +25,7 @@ use crate::election::{Election, ElectionAction, ElectionConfig, ElectionRole};
 use crate::error::VrrpError;
 use crate::group::Group;
 use crate::group::membership::{Groups, Membership};
-use crate::hooks::HookRunner;
+use crate::hooks::{Claim, HookRunner};
 use crate::network::{MAX_MESSAGE_BYTES, Received, RouterNetwork, Station};
 use crate::peers::PeerReport;
 use crate::reachability::{self, Reachability, TestDemand};
@@ -52,8 +52,7 @@ pub(crate) struct RouterNode {
     warnings: Warnings,
     /// Why `check` fails.
     check_error: watch::Sender<Option<String>>,
-    /// Why `on_change` could not make this machine active.
-    claim_error: watch::Sender<Option<String>>,
+    claim: watch::Sender<Claim>,
     reachability: watch::Sender<Reachability>,
     test_demand: watch::Sender<TestDemand>,
     /// For `reception`: where the node is attached, and the sender of the latest advertisement.
@@ -133,7 +132,7 @@ impl RouterNode {
             router,
             live,
             check_error: watch::Sender::new(None),
-            claim_error: watch::Sender::new(None),
+            claim: watch::Sender::default(),
             reachability: watch::Sender::default(),
             test_demand: watch::Sender::default(),
             station: watch::Sender::default(),
@@ -172,7 +171,7 @@ impl RouterNode {
             self.configs.clone(),
             self.roles.subscribe(),
             &outdated,
-            self.claim_error.clone(),
+            self.claim.clone(),
         );
         tokio::select! {
             _ = monitor => {}
@@ -273,7 +272,7 @@ impl RouterNode {
         let mut changes = self.registry.subscribe();
         let mut stalled = self.registry.process_stats().stalled.subscribe();
         let mut check_error = self.check_error.subscribe();
-        let mut claim_error = self.claim_error.subscribe();
+        let mut claim = self.claim.subscribe();
         let mut reachability = self.reachability.subscribe();
         let mut reception = self.reception.subscribe();
         let mut renewal = interval(ADDRESS_RENEW_INTERVAL);
@@ -295,7 +294,7 @@ impl RouterNode {
                 _ = changes.changed() => Input::Fitness,
                 _ = stalled.changed() => Input::Fitness,
                 _ = check_error.changed() => Input::Fitness,
-                _ = claim_error.changed() => Input::Fitness,
+                _ = claim.changed() => Input::Fitness,
                 _ = reachability.changed() => Input::Fitness,
                 _ = reception.changed() => Input::Fitness,
                 () = self.live.give_up.notified() => Input::GiveUp,

@@ -23,7 +23,7 @@ const DELAYS_AFTER_GIVE_UP: u32 = 3;
 pub(crate) struct MachineState {
     /// The weight of its faults that affect all pools; 0 without any.
     pub(crate) faults: u8,
-    /// Nothing suggests that clients would fail to reach it.
+    /// It could take the addresses over.
     pub(crate) is_available: bool,
     pub(crate) has_given_up: bool,
 }

@@ -122,3 +122,12 @@ fn a_stop_during_a_give_up_without_a_successor_releases_the_addresses() {
     }
     assert_action(&mut group, None, Some(ElectionRole::Backup));
 }
+
+#[test]
+fn a_machine_that_may_drop_clients_is_still_offered_as_a_successor() {
+    let mut group = active();
+    let pools = Arc::new(PoolRecords::from([(PoolId(1), crate::standing::PoolRecord::default())]));
+    let doubted = Report { may_drop_clients: true, pools, ..report(Availability::Available) };
+    group.handle_report(&names()[0], doubted, NOW);
+    assert!(group.own_report(NOW).unwrap().machine.is_available);
+}

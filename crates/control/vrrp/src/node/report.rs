@@ -7,6 +7,7 @@ use crate::election::Availability;
 use crate::fitness;
 use crate::group::membership::Membership;
 use crate::group::{Group, Report};
+use crate::hooks::Claim;
 use crate::reception::Admission;
 use crate::score::Tally;
 use crate::standing::PoolId;
@@ -26,7 +27,8 @@ impl RouterNode {
         if !self.router.check.is_empty() {
             tally.checks.count(self.check_error.borrow().is_none());
         }
-        if fitness::missing_certificate(&snapshot).is_some() || self.claim_error.borrow().is_some()
+        if fitness::missing_certificate(&snapshot).is_some()
+            || self.claim.borrow().error().is_some()
         {
             tally.checks.count(false);
         }
@@ -38,7 +40,8 @@ impl RouterNode {
             pools: Arc::clone(&reachability.records),
             is_testing: reachability.is_testing,
             delay: reachability.delay,
-            may_drop_clients: admission != Admission::Admits,
+            may_drop_clients: admission != Admission::Admits
+                || *self.claim.borrow() != Claim::Works,
             availability: self.availability(),
             group_size: routers.filter(|other| group.is_some() && other.group == *group).count(),
             drains: !self.router.drain_timeout.is_zero(),
@@ -74,7 +77,7 @@ impl RouterNode {
 
         fitness::unfit_reason(&self.registry)
             .or_else(|| self.check_error.borrow().clone())
-            .or_else(|| self.claim_error.borrow().clone())
+            .or_else(|| self.claim.borrow().error().map(str::to_owned))
             .or_else(|| fitness::missing_certificate(&self.registry.snapshot()))
             .or_else(|| fitness::pool_shortage(&self.router, &self.registry.snapshot()))
             .or_else(|| self.reachability.borrow().error.clone())
