@@ -298,6 +298,13 @@ fn another_port_passes_the_session_cookie_only_to_the_listener_with_the_login() 
         assert_eq!(browser.fetch("/").status, 200, "{listener}");
         assert_eq!(origin.journal().last().unwrap().header("cookie"), None, "{listener}");
     }
+
+    // The target may be another balancer with a login of its own.
+    browser.proxy = proxy.listener_addr("other");
+    browser.cookies.insert("evenkeel-login-session-inner".into(), "a".into());
+    browser.fetch("/");
+    let received = origin.journal().last().unwrap();
+    assert_eq!(received.header("cookie"), Some("evenkeel-login-session-inner=a"));
 }
 
 #[test]

@@ -21,6 +21,15 @@ impl LoginListener {
         logins.any(|route| route.when.host.as_ref().is_none_or(|pattern| pattern.matches(host)))
     }
 
+    /// The name of the login of each such route.
+    pub fn logins(&self) -> impl Iterator<Item = &str> {
+        let routes = self.config.routes();
+        let guarded = self.identity_headers.login_routes.iter().map(|index| &routes[*index]);
+        guarded.filter_map(|route| {
+            Some(route.policies.access_control.login.as_ref()?.provider.name.as_str())
+        })
+    }
+
     /// Whether a target is this very listener, as far as its address shows.
     pub fn is_at(&self, target: &TargetAddr) -> bool {
         self.config.bind.iter().any(|bind| match (bind, target) {

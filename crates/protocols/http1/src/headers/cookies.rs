@@ -41,9 +41,10 @@ pub fn remove_other_cookies(head: &mut Head, name: &str, verified: Option<&[u8]>
     }
 }
 
-/// Removes the cookies whose names begin with one of `prefixes`. `kept` is an empty buffer.
-pub fn remove_cookies(head: &mut Head, prefixes: &[&str], kept: &mut Vec<u8>) {
-    let is_removed = |pair: &[u8]| prefixes.iter().any(|own| pair.starts_with(own.as_bytes()));
+/// Removes the cookies with unwanted names. `kept` is an empty buffer.
+pub fn remove_cookies(head: &mut Head, is_unwanted: impl Fn(&[u8]) -> bool, kept: &mut Vec<u8>) {
+    let is_removed =
+        |pair: &[u8]| pair.split(|byte| *byte == b'=').next().is_some_and(&is_unwanted);
     let all = || head.get_all("cookie").flat_map(pairs);
     if !all().any(is_removed) {
         return;

@@ -68,7 +68,8 @@ pub(crate) fn hide_passes(head: &mut Head, ctx: &RequestContext<'_>) {
     if matched.is_some_and(|route| route.policies.challenge.is_some())
         || reachable(view, challenges, ctx.request.host_name(), matched).next().is_some()
     {
-        remove_cookies(head, &[COOKIE_PREFIX], &mut ctx.parse_ctx.buffers.byte_vec());
+        let is_own = |name: &[u8]| name.starts_with(COOKIE_PREFIX.as_bytes());
+        remove_cookies(head, is_own, &mut ctx.parse_ctx.buffers.byte_vec());
     }
 }
 

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use evenkeel_http1::{Head, remove_cookies};
+use evenkeel_state::LoginListener;
 
 use crate::filters::RequestContext;
 use crate::filters::access::host_routes::reachable;
@@ -14,18 +15,38 @@ const PREFIXES: [&str; 2] = ["evenkeel-login-", "__Host-evenkeel-login-"];
 const PATH_PREFIXES: [&str; 2] = [PREFIXES[0], "__Secure-evenkeel-login-"];
 const ALL_PREFIXES: [&str; 3] = [PREFIXES[0], PREFIXES[1], PATH_PREFIXES[1]];
 
-/// Removes the cookies of all logins, with which a target could pose as the user. On a host without a
-/// login, such cookies belong to another balancer behind this one, so they stay.
+/// Removes the cookies of logins, with which a target could pose as the user. Where this port has no login
+/// for the host, those with other names than ours belong to another balancer behind this one, so they stay.
 #[inline(never)]
 pub(crate) fn hide_login_cookies(head: &mut Head, ctx: &RequestContext<'_>) {
-    if has_login_cookie(head) && (host_has_login(ctx) || other_port_has_login(ctx)) {
-        remove_cookies(head, &ALL_PREFIXES, &mut ctx.parse_ctx.buffers.byte_vec());
+    if !has_login_cookie(head) {
+        return;
+    }
+
+    if host_has_login(ctx) {
+        remove_cookies(head, is_of_login, &mut ctx.parse_ctx.buffers.byte_vec());
+    } else if other_port_has_login(ctx) {
+        let is_own = |name: &[u8]| {
+            let mut logins =
+                ctx.parse_ctx.view.login_listeners.iter().flat_map(LoginListener::logins);
+            is_of_login(name) && logins.any(|login| has_login_name(name, login))
+        };
+        remove_cookies(head, is_own, &mut ctx.parse_ctx.buffers.byte_vec());
     }
 }
 
 fn has_login_cookie(head: &Head) -> bool {
     let mut pairs = head.get_all("cookie").flat_map(|value| value.split(|byte| *byte == b';'));
-    pairs.any(|pair| ALL_PREFIXES.iter().any(|own| pair.trim_ascii().starts_with(own.as_bytes())))
+    pairs.any(|pair| is_of_login(pair.trim_ascii()))
+}
+
+fn is_of_login(cookie_name: &[u8]) -> bool {
+    ALL_PREFIXES.iter().any(|own| cookie_name.starts_with(own.as_bytes()))
+}
+
+/// See [`CookieNames::new`].
+fn has_login_name(cookie_name: &[u8], login: &str) -> bool {
+    cookie_name.strip_suffix(login.as_bytes()).is_some_and(|rest| rest.ends_with(b"-"))
 }
 
 fn host_has_login(ctx: &RequestContext<'_>) -> bool {
