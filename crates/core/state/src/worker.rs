@@ -343,11 +343,6 @@ impl Worker {
         Some(CachedView { generation: self.generation.get(), superseded: false, listener })
     }
 
-    /// See [`GeneratedSecret::fingerprint`](crate::GeneratedSecret::fingerprint).
-    pub fn secret_fingerprint(&self) -> u64 {
-        self.published.load().secret.fingerprint()
-    }
-
     /// The configuration in force.
     pub fn config(&self) -> Arc<Config> {
         Arc::clone(&self.published.load().config)

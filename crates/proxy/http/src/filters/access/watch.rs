@@ -327,8 +327,7 @@ impl RenewedSession {
         logins.is_empty() || !self.rules.is_empty()
     }
 
-    /// Also has the token renewed when it is due. Only its holder may do that: the browser may have had it
-    /// renewed by an unconnected node, and this connection would not learn of that.
+    /// Also has the token renewed when it is due, since the browser may send no further request.
     fn is_rejected(&mut self, worker: &Worker) -> bool {
         let Some(record) = &mut self.record else { return false };
         if self.rules.is_empty() {
@@ -345,10 +344,7 @@ impl RenewedSession {
         }
 
         let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        if let Some(grant) = &record.session.grant
-            && grant.expires() <= now
-            && grant.holder == worker.secret_fingerprint()
-        {
+        if record.session.grant.as_ref().is_some_and(|grant| grant.expires() <= now) {
             worker.renewals.handle_request(record.clone());
         }
         false
