@@ -47,6 +47,8 @@ pub struct RefreshTokens {
     pub padding: usize,
     /// If set, refresh tokens need the scope `offline_access`, and a trial of it gets this error.
     pub offline_answer: Option<&'static str>,
+    /// A user's login with that scope fails.
+    pub denies_offline_access: bool,
     pub is_disabled: bool,
     pub spent: HashSet<String>,
     /// How often a spent token has been sent again.
@@ -155,6 +157,8 @@ impl State {
             && let Some(error) = self.refresh.offline_answer
         {
             own["error"] = error.into();
+        } else if self.refresh.denies_offline_access && asked["scope"].contains("offline_access") {
+            own["error"] = "access_denied".into();
         }
 
         let pair = |(name, value): (&String, &Value)| {

@@ -31,6 +31,9 @@ pub struct Attempt {
     /// An earlier attempt has failed in a way that another one may cure.
     #[serde(rename = "retry")]
     pub is_retry: bool,
+    /// It asks for the scope `offline_access`, although the configuration does not.
+    #[serde(default)]
+    pub adds_offline_scope: bool,
 }
 
 /// Whether the provider shows its form.
@@ -64,6 +67,7 @@ impl Attempt {
             target: local_target(target).to_owned(),
             host: None,
             is_retry: false,
+            adds_offline_scope: false,
         }
     }
 

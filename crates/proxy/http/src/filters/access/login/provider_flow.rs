@@ -44,6 +44,15 @@ pub(super) struct OpenSession {
     pub(super) new_cookie: Option<String>,
 }
 
+/// Why a browser is sent to the provider.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Occasion {
+    First,
+    Retry,
+    /// The provider may have refused only the scope `offline_access`, which we had added.
+    WithoutOfflineScope,
+}
+
 /// A callback that waits for the provider.
 struct PendingLogin {
     browser: Browser,
@@ -80,7 +89,7 @@ impl ProviderFlow {
         // If the provider is down, the browser would only show an error of its own.
         self.wait_for_status(ctx);
 
-        let step = self.authorize(&self.front.browser(ctx), target, prompt, false);
+        let step = self.authorize(&self.front.browser(ctx), target, prompt, Occasion::First);
         self.front.respond(ctx, target, step, state)
     }
 
@@ -136,6 +145,13 @@ impl ProviderFlow {
                 return step;
             }
             self.front.warn(worker_state, error.reason, &error.detail);
+
+            // Keycloak refuses that scope only when the code is redeemed.
+            let is_refused = matches!(error.reason, Reason::LoginRefused | Reason::LoginInvalid);
+            if is_refused && attempt.adds_offline_scope {
+                let occasion = Occasion::WithoutOfflineScope;
+                return self.authorize(&browser, attempt.target(), Prompt::IfNeeded, occasion);
+            }
             Err(error.reason)
         });
 
@@ -208,7 +224,7 @@ impl ProviderFlow {
         browser: &Browser,
         target: &str,
         prompt: Prompt,
-        is_retry: bool,
+        occasion: Occasion,
     ) -> Result<Step, Reason> {
         if browser.host.is_empty() {
             return Err(Reason::MissingHost);
@@ -218,7 +234,10 @@ impl ProviderFlow {
 
         let seed = Seed::generate().ok_or(Reason::Internal)?;
         let (mut attempt, cookie) = self.front.attempt(browser, target, seed);
-        attempt.is_retry = is_retry;
+        let mut client = self.provider.client();
+        client.is_offline &= occasion != Occasion::WithoutOfflineScope;
+        attempt.is_retry = occasion != Occasion::First;
+        attempt.adds_offline_scope = client.is_offline;
 
         let binding = self.front.binding(browser.login_host(), browser.is_secure);
         let sealed = attempt.seal(&self.keys, binding, seed).ok_or(Reason::Internal)?;
@@ -226,7 +245,7 @@ impl ProviderFlow {
             self.provider.config.redirect_uri(&browser.origin_of(browser.login_host()));
         self.provider.try_address(&redirect_uri);
 
-        let url = attempt.url(metadata, self.provider.client(), &redirect_uri, &sealed, prompt);
+        let url = attempt.url(metadata, client, &redirect_uri, &sealed, prompt);
         Ok(Step { response: pages::redirect(&url), cookies: vec![cookie] })
     }
 
@@ -278,7 +297,7 @@ impl ProviderFlow {
     /// so that no fault leads to a loop.
     fn recover(&self, browser: &Browser, attempt: &Attempt) -> Option<Result<Step, Reason>> {
         (!attempt.is_retry)
-            .then(|| self.authorize(browser, attempt.target(), Prompt::IfNeeded, true))
+            .then(|| self.authorize(browser, attempt.target(), Prompt::IfNeeded, Occasion::Retry))
     }
 
     fn admit(
