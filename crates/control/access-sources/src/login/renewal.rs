@@ -40,6 +40,10 @@ impl ProviderClient {
                 _ => {}
             }
             if let Some(session) = self.with_new_claims(metadata, &tokens, &record).await {
+                // Only a new login tells whether the user has lost the claim, or refreshes leave it out.
+                if session.has_lost_claim(&record.session) {
+                    return Ok(record.refused());
+                }
                 record.session = session;
             }
         }
@@ -64,7 +68,14 @@ impl ProviderClient {
         }
 
         let issued = record.session.issued();
-        self.session_of(metadata, tokens, identity, &record.host, issued).await.ok()
+        let mut session =
+            self.session_of(metadata, tokens, identity, &record.host, issued).await.ok()?;
+
+        // A provider that no longer even names the user has sent only the claims that it must.
+        if record.session.has_name() && !session.has_name() {
+            session.restore_from(&record.session);
+        }
+        Some(session)
     }
 
     async fn with_new_userinfo(

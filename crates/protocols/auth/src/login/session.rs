@@ -151,6 +151,20 @@ impl Session {
         }
     }
 
+    /// Whether it lacks a claim that an ID token has given to an earlier version.
+    pub fn has_lost_claim(&self, earlier: &Self) -> bool {
+        self.lost_claims(earlier).next().is_some()
+    }
+
+    /// Takes the user's name and the [lost claims](Self::has_lost_claim) from an earlier version.
+    pub fn restore_from(&mut self, earlier: &Self) {
+        let lost = self.lost_claims(earlier).map(|(claim, kept)| (claim.clone(), kept.clone()));
+        let lost: Vec<(String, KeptClaim)> = lost.collect();
+        self.claims.extend(lost);
+        self.name.clone_from(&earlier.name);
+        self.subject.clone_from(&earlier.subject);
+    }
+
     /// Notes the scopes that were requested, after all claims have been kept.
     pub fn set_scopes(&mut self, scopes: &[String]) {
         let lacks_claim = self.claims.values().any(|kept| *kept == KeptClaim::Missing);
@@ -193,6 +207,11 @@ impl Session {
     /// Who the user is, for display only.
     pub fn name(&self) -> &str {
         &self.name
+    }
+
+    /// Whether [`name`](Self::name) is more than the `sub`.
+    pub fn has_name(&self) -> bool {
+        self.subject.as_ref() != Some(&self.name)
     }
 
     /// Who the user is, for logs: a verified address, or else the `sub`. A session of version 0.5.0 has
@@ -241,6 +260,17 @@ impl Session {
     /// `None` unless it was sealed for this place. It may have expired.
     pub fn open(keys: &SealingKeys, binding: Binding<'_>, cookie: &str) -> Option<Self> {
         keys.open(PURPOSE, binding, cookie)
+    }
+
+    fn lost_claims<'s>(
+        &self,
+        earlier: &'s Self,
+    ) -> impl Iterator<Item = (&'s String, &'s KeptClaim)> {
+        earlier.claims.iter().filter(|(claim, kept)| {
+            **kept != KeptClaim::Missing
+                && !earlier.userinfo.contains(*claim)
+                && self.claims.get(*claim) == Some(&KeptClaim::Missing)
+        })
     }
 
     fn note_source(&mut self, identity: &Identity, claim: &str) {

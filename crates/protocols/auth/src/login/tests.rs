@@ -148,6 +148,8 @@ fn only_an_answer_about_the_token_is_a_refusal() {
         (400, json!({ "error": "invalid_request" }), Some(false)),
         (400, json!({ "error": "unauthorized_client" }), Some(false)),
         (400, json!({ "error": "temporarily_unavailable" }), None),
+        (400, json!({ "error": "unsupported_grant_type" }), None),
+        (400, json!({ "error": "unknown_error" }), None),
         (401, json!({ "error": "invalid_client" }), None),
         (429, json!({ "error": "too_many_requests" }), None),
         (500, json!({ "error": "invalid_grant" }), None),

@@ -197,6 +197,7 @@ impl Refresh {
             _ if !matches!(status, 200 | 400 | 401 | 403) => false,
             Some("invalid_grant") => true,
             None | Some("server_error" | "temporarily_unavailable" | "slow_down") => false,
+            Some("unknown_error" | "unsupported_grant_type") => false,
             Some(_) => failure.reason != Reason::LoginClientRejected,
         };
         if is_refusal { Ok(Self::Refused) } else { Err(failure) }
