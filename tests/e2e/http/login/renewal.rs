@@ -261,3 +261,72 @@ fn offline_access_is_requested_only_if_it_is_needed_and_accepted() {
         }
     }
 }
+
+#[test]
+fn a_login_that_fails_with_the_added_scope_is_repeated_without_it() {
+    let world = world();
+    world.provider.edit(json!({ "metadata": { "scopes_supported": ["offline_access"] } }));
+    world.reload("scopes = 'email'", EDITORS);
+    world.provider.state().refresh.offline_answer = Some("login_required");
+    world.provider.state().refresh.denies_offline_access = true;
+
+    for _ in 0..2 {
+        world.logged_in();
+        assert_eq!(world.provider.state().asked["scope"], "openid email");
+    }
+    world.assert_logged("the provider sends no refresh token");
+}
+
+#[test]
+fn a_refreshed_id_token_without_any_profile_keeps_the_claims() {
+    let world = world();
+    let mut browser = world.logged_in();
+    world.provider.edit(json!({ "claims": { "groups": null, "email": null } }));
+
+    let before = renewals(&world);
+    repeat_until("two renewals", || {
+        assert_eq!(browser.fetch("/").status, 200);
+        renewals(&world) > before + 1
+    });
+    assert_eq!(world.seen("x-user").as_deref(), Some("anna@a.test"));
+}
+
+#[test]
+fn a_new_login_decides_if_a_refresh_leaves_a_claim_out() {
+    let world = world();
+    let mut browser = world.logged_in();
+    world.provider.edit(json!({ "claims": { "groups": null } }));
+    wait_for_status(&mut browser, 401);
+
+    assert_eq!(browser.clone().visit("/").status, 403);
+    world.provider.edit(json!({}));
+    assert_eq!(browser.visit("/").status, 200);
+}
+
+#[test]
+fn a_disabled_user_loses_a_websocket_at_a_node_that_has_not_got_the_token() {
+    let world = world();
+    let other = start_node(&config(&world.provider, &world.origin, "", EDITORS));
+    let browser = Browser { proxy: other.web(), ..world.logged_in() };
+    let mut socket = browser.open_websocket();
+
+    world.provider.state().refresh.is_disabled = true;
+    repeat_until("the refusal", || renewals(&world) > 0);
+    socket.wait_for_close();
+}
+
+#[test]
+fn a_renewed_cookie_goes_neither_with_a_late_response_nor_past_the_head_that_nginx_takes() {
+    let world = world();
+    world.provider.state().refresh.padding = 1_500;
+    let old = world.logged_in();
+    let sets_cookie = || old.clone().fetch("/").header("set-cookie").is_some();
+    repeat_until("a new cookie", sets_cookie);
+
+    let policy = ("content-security-policy".to_owned(), "a".repeat(2_000));
+    world.origin.once(|next| next.headers.push(policy));
+    assert!(!sets_cookie());
+    world.origin.once(|next| next.delay_head = std::time::Duration::from_millis(2_200));
+    assert!(!sets_cookie());
+    repeat_until("the cookie again", sets_cookie);
+}

@@ -11,6 +11,7 @@ mod pages;
 mod password_flow;
 pub(super) mod proof;
 mod provider_flow;
+mod renewed_cookie;
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -33,11 +34,12 @@ pub(crate) use self::pages::login_page;
 use self::password_flow::PasswordFlow;
 use self::proof::{Proof, Secret, SessionId, session_of_user};
 use self::provider_flow::{OpenSession, ProviderFlow};
+use self::renewed_cookie::RenewedCookie;
 use super::credentials::{Credentials, Schemes, basic_credentials, basic_user, split_basic};
 use super::hashing::{CheckError, PasswordCheck};
 use crate::filters::{
     CompileContext, Explanation, Filter, FilterState, Flow, Interrupt, Phase, RequestContext,
-    Resumed, Stop, SuspendedRequest,
+    ResponseInfo, Resumed, Stop, SuspendedRequest,
 };
 use crate::message::request_context::prefers_html;
 
@@ -177,10 +179,7 @@ impl Login {
     ) -> Result<Flow, Stop> {
         state.insert(ctx.parse_ctx.worker_state, Rc::clone(decision));
         if let Some(cookie) = &decision.new_cookie {
-            let fields = state.response_fields(ctx.parse_ctx.buffers);
-            fields.add("set-cookie", cookie);
-            // A shared cache must not store the cookie, even if the target calls its response public.
-            fields.add("cache-control", "private");
+            state.insert(ctx.parse_ctx.worker_state, RenewedCookie::new(cookie));
         }
 
         match &decision.result {
@@ -338,7 +337,7 @@ impl PendingPassword {
 
 impl Filter for Login {
     fn phases(&self) -> &'static [Phase] {
-        &[Phase::RequestHead, Phase::RequestTrailers]
+        &[Phase::RequestHead, Phase::RequestTrailers, Phase::FinalResponseHead]
     }
 
     fn request_head(
@@ -359,6 +358,12 @@ impl Filter for Login {
         match self.decide(ctx) {
             Some(decision) => self.apply(&decision, ctx, head, state),
             None => self.authenticate(ctx, head, state),
+        }
+    }
+
+    fn final_response_head(&self, head: &mut Head, _: ResponseInfo<'_>, state: &FilterState) {
+        if let Some(cookie) = state.get::<RenewedCookie>() {
+            cookie.add_to(head);
         }
     }
 
