@@ -127,6 +127,19 @@ fn the_warning_of_expiry_follows_the_lifetime() {
 }
 
 #[test]
+fn a_process_is_not_ready_until_one_of_its_certificates_works() {
+    let dir = TempDir::new();
+    let [shop, blog] = ["shop.pem", "blog.pem"].map(|name| dir.path().join(name));
+    let config = Config::http().target("127.0.0.1:1");
+    let proxy = start(config.listener(format!("tls.certificates = [{shop:?}, {blog:?}]")));
+    let status = || proxy.admin.request("GET", "/ready", "").status;
+    assert_eq!(status(), 503);
+
+    TestCa::new("problems").issue(&["blog.test"]).write(&blog);
+    wait_until("readiness", WAIT_TIMEOUT, || status() == 200);
+}
+
+#[test]
 fn a_start_with_a_missing_certificate_serves_the_other_sites_until_it_is_back() {
     let dir = TempDir::new();
     let authority = TestCa::new("problems");

@@ -244,11 +244,10 @@ impl Launcher {
         };
         let evenkeel = Evenkeel { running, admin, dir };
         let deadline = Instant::now() + self.timeout;
-        while !evenkeel
-            .admin
-            .try_request("GET", "/ready", "")
-            .is_ok_and(|response| response.status == 200)
-        {
+        // The last of the conditions for readiness is not one of the start.
+        while !evenkeel.admin.try_request("GET", "/ready", "").is_ok_and(|response| {
+            response.status == 200 || response.text().contains("no certificate can be used")
+        }) {
             let status = evenkeel.exited().map(|_| evenkeel.wait_exit(WAIT_TIMEOUT));
             if status.is_some() || Instant::now() >= deadline {
                 return Err(StartError {

@@ -3,6 +3,7 @@
 use axum::Json;
 use axum::extract::State;
 use evenkeel_admin_api::Health;
+use evenkeel_state::Snapshot;
 use evenkeel_types::Reason;
 
 use crate::app::{ApiResult, SharedState};
@@ -45,5 +46,16 @@ pub(crate) async fn ready(State(app): SharedState) -> ApiResult<Json<Health>> {
     if !process_info.ready {
         return Err(ApiRejection::new(Reason::Starting, "not all listeners are ready yet"));
     }
+    if has_only_broken_certificates(&app.registry.snapshot()) {
+        return Err(ApiRejection::new(Reason::Starting, "no certificate can be used"));
+    }
     Ok(Json(Health { status: "ready".to_owned() }))
+}
+
+/// Such a process fails every handshake, so a rolling update must not put it in the place of a working one.
+fn has_only_broken_certificates(snapshot: &Snapshot) -> bool {
+    let mut entries = snapshot.certificates.entries().peekable();
+    snapshot.config.issuers.is_empty()
+        && entries.peek().is_some()
+        && entries.all(|entry| entry.certificate.is_none())
 }

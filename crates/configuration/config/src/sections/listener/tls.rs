@@ -25,7 +25,7 @@ section! {
     /// Terminates TLS. Enabled by this table. Changed files are reloaded automatically, even
     /// without `watch`. If a file is broken, its last valid content stays in use, also after a
     /// reload, and `evenkeel status certificates` reports it. At a start, a broken certificate
-    /// affects only its own sites.
+    /// affects only its own sites, and `/ready` fails while no certificate works.
     TLS: TlsKeys = "listener.NAME.tls", alone certificates;
     pub struct Tls, read(reader, protocol: Option<Protocol>, content: &mut FileContent);
 
