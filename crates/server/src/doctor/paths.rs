@@ -13,13 +13,21 @@ use crate::service::{Access, Denial, Service, UNIT};
 
 /// What the service cannot open; nothing unless `file` is its configuration.
 pub fn doctor_of_service(config: &Config, file: &Path) -> Vec<MissingRequirement> {
-    let Some(service) = Service::of_file(file) else { return Vec::new() };
+    let Some(service) = Service::of_file_with_any_program(file) else { return Vec::new() };
     if config.privileges.as_ref().is_some_and(|privileges| privileges.chroot.is_some()) {
         return Vec::new();
     }
 
+    // A remedy for one path can take another one away, as when it shows the real home folders.
+    let used = used_paths(config, file, &service);
+    let denials = used.iter().filter_map(|(path, access)| service.denial(path, *access));
+    let remedies: Vec<String> = denials.flat_map(|denial| denial.settings).collect();
+    let repaired = (!remedies.is_empty()).then(|| service.with_settings(&remedies));
+
     let examine = |(path, access): (PathBuf, Access)| {
-        let Denial { cause, settings, mut commands } = service.denial(&path, access)?;
+        let after_repair = || repaired.as_ref()?.denial(&path, access);
+        let Denial { cause, settings, mut commands } =
+            service.denial(&path, access).or_else(after_repair)?;
         let verb = match access {
             Access::Read => "read",
             Access::Run => "run",
@@ -41,7 +49,7 @@ pub fn doctor_of_service(config: &Config, file: &Path) -> Vec<MissingRequirement
         }
         Some(MissingRequirement { what, commands })
     };
-    used_paths(config, file, &service).into_iter().filter_map(examine).collect()
+    used.into_iter().filter_map(examine).collect()
 }
 
 fn used_paths(config: &Config, file: &Path, service: &Service) -> BTreeSet<(PathBuf, Access)> {

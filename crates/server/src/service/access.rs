@@ -249,8 +249,10 @@ impl Service {
             return missing;
         }
 
-        // systemd creates the folders above a mount.
-        let top = self.mount_of(path).unwrap_or_default();
+        // systemd creates the folders above a mount, unless the service sees the real home folders.
+        let has_real_home =
+            is_below(path, &HOMES) && self.value("ProtectHome") == Some("read-only");
+        let top = self.mount_of(path).filter(|_| !has_real_home).unwrap_or_default();
         for step in path.ancestors().take_while(|step| step.starts_with(&top)) {
             let Ok(metadata) = step.metadata() else { continue };
             let needed = match access {

@@ -34,8 +34,17 @@ impl Service {
 
     /// The service, if this is its configuration.
     pub fn of_file(file: &Path) -> Option<Self> {
-        let service = Self::installed()?;
-        is_same_file(&service.file()?, file).then_some(service)
+        Self::installed().filter(|service| service.has_file(file))
+    }
+
+    /// Like [`Self::of_file`], but also for a new version of the program that is not installed yet.
+    pub(crate) fn of_file_with_any_program(file: &Path) -> Option<Self> {
+        Self::find().filter(|service| service.has_file(file))
+    }
+
+    /// The service as it would be with a further drop-in.
+    pub(crate) fn with_settings(&self, lines: &[String]) -> Self {
+        Self { text: format!("{}\n{}", self.text, lines.join("\n")), folder: self.folder.clone() }
     }
 
     /// Its configuration file.
@@ -131,6 +140,10 @@ impl Service {
             }
         }
         values
+    }
+
+    fn has_file(&self, file: &Path) -> bool {
+        self.file().is_some_and(|own| is_same_file(&own, file))
     }
 
     fn find() -> Option<Self> {

@@ -3,6 +3,7 @@
 use std::fs::{Permissions, create_dir, set_permissions};
 use std::os::unix::fs::{PermissionsExt, chown, symlink};
 use std::os::unix::net::UnixListener;
+use std::path::Path;
 use std::process::Output;
 
 use evenkeel_testkit::{TempDir, TestCa, WAIT_TIMEOUT, command, skip, wait_until};
@@ -66,6 +67,39 @@ fn a_root_under_home_is_a_problem_only_for_the_file_of_the_service() {
 
     assert!(service.run("check {dir}/other.toml").status.success());
     service.assert_is_repaired("cannot read /home: ProtectHome=");
+}
+
+#[test]
+fn a_version_that_is_not_installed_yet_examines_the_service() {
+    let service = Installation::new(&format!("{LISTENER}{ROUTE}files.root = '/home'"));
+    let unit = std::fs::read_to_string(service.0.path().join("evenkeel.service")).unwrap();
+    service.0.write("evenkeel.service", &unit.replace(binary(), "/bin/sh"));
+
+    let check = service.run("check {dir}/evenkeel.toml");
+    assert!(String::from_utf8_lossy(&check.stderr).contains("ProtectHome="), "{check:?}");
+}
+
+#[test]
+fn showing_the_home_folders_does_not_take_away_a_mount_in_a_private_one() {
+    let home = Path::new("/home").join(format!("evenkeel-test-{}", std::process::id()));
+    let site = home.join("site");
+    if std::fs::create_dir_all(&site).and_then(|()| chown(&home, None, Some(54_321))).is_err() {
+        skip!("creating a home folder needs root");
+    }
+    set_permissions(&home, Permissions::from_mode(0o750)).unwrap();
+
+    let other = ROUTE.replace("shop", "blog");
+    let service = Installation::new(&format!(
+        "{LISTENER}{ROUTE}files.root = {site:?}\n{other}files.root = '/home'"
+    ));
+    create_dir(service.0.path().join("evenkeel.service.d")).unwrap();
+    let settings = format!("User=nobody\nProtectHome=tmpfs\nBindReadOnlyPaths={}", site.display());
+    service.0.write("evenkeel.service.d/own.conf", &format!("[Service]\n{settings}\n"));
+
+    let script = String::from_utf8(service.run("doctor").stdout).unwrap();
+    std::fs::remove_dir_all(&home).unwrap();
+    assert!(script.contains("ProtectHome=read-only"), "{script}");
+    assert!(script.contains("SupplementaryGroups=54321"), "{script}");
 }
 
 #[test]
