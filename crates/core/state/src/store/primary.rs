@@ -36,6 +36,8 @@ pub(super) struct PrimarySelection {
     selected: Option<TargetId>,
     /// The last selected target that a probe has confirmed.
     confirmed: Option<TargetId>,
+    /// The database behind that target, which a connection pooler can change.
+    confirmed_server: Option<NonZeroU64>,
     /// The addresses that the name of that target has had last.
     addresses: Vec<SocketAddr>,
     /// Why the last probe failed, for each target whose last probe did.
@@ -238,13 +240,14 @@ impl PrimarySelection {
         let selected = self.selected;
         let primary = targets.iter().find(|one| Some(one.id) == selected && self.is_primary(one));
         let Some(primary) = primary else { return };
-        if std::mem::replace(&mut self.confirmed, selected) == selected {
+        let server = primary.live.server();
+        if (self.confirmed, self.confirmed_server) == (selected, server) {
             return;
         }
+        (self.confirmed, self.confirmed_server) = (selected, server);
         self.addresses = primary.resolved().to_vec();
 
         // Two agents or connection poolers may lead to one server.
-        let server = primary.live.server();
         let leads_elsewhere = |target: &Target| {
             Some(target.id) != selected
                 && (server.is_none() || self.servers.get(&target.id) != server.as_ref())

@@ -136,6 +136,11 @@ fn sessions_stay_when_another_way_to_their_server_takes_over() {
         order(&registry, "10.0.0.1:1", AdminState::Draining);
         assert_eq!(probe(&registry, &[]), [1]);
         assert_eq!(targets()[0].times_down, closings);
+
+        // The way in use now leads to a promoted replica.
+        targets()[1].live.set_server(NonZeroU64::new(9));
+        probe(&registry, &[(1, OK)]);
+        assert_eq!(targets()[0].times_down, closings + 1);
     }
 }
 
