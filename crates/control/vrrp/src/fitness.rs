@@ -3,15 +3,21 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use evenkeel_config::VirtualRouter;
 use evenkeel_state::{Pool, Registry, Snapshot, TargetStatus, pools_of_site};
-use evenkeel_types::PoolName;
+use evenkeel_types::{Backoff, PoolName};
 
 use crate::score::Share;
 
 /// In `track`: all pools together.
 pub(crate) const ALL_POOLS: &str = "*";
+
+/// How long a fault counts that only an active machine can see. It grows with each takeover that shows the
+/// fault again, since those disturb clients.
+pub(crate) const FAULT_TIME: Backoff =
+    Backoff::doubling(Duration::from_mins(1), Duration::from_hours(1));
 
 /// What is wrong with the workers or the configuration, if anything.
 pub(crate) fn unfit_reason(registry: &Registry) -> Option<String> {

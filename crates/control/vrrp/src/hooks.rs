@@ -12,12 +12,12 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
+use crate::fitness::FAULT_TIME;
+
 /// How long `on_change` may take: the APIs of clouds need several seconds.
 const HOOK_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pauses before it is run again after a failure.
 const HOOK_BACKOFF: Backoff = Backoff::doubling(Duration::from_secs(1), HOOK_TIMEOUT);
-/// How long a failed claim counts against a backup, which cannot repeat it.
-const FAULT_TIME: Duration = Duration::from_secs(60);
 
 type HookFuture = Pin<Box<dyn Future<Output = Result<(), BoxError>> + Send>>;
 type ConfigReceiver = watch::Receiver<Arc<VirtualRouter>>;
@@ -29,15 +29,19 @@ pub(crate) enum Claim {
     Works,
     /// With the error.
     Fails(String),
-    /// It has failed more than [`FAULT_TIME`] ago, and has not been tried since.
-    Unproven,
+    /// It has failed with this error, but [`FAULT_TIME`] has passed, and a backup cannot try it again.
+    Unproven(String),
 }
 
 impl Claim {
+    pub(crate) fn is_fault(&self) -> bool {
+        matches!(self, Self::Fails(_))
+    }
+
     pub(crate) fn error(&self) -> Option<&str> {
         match self {
-            Self::Fails(error) => Some(error),
-            Self::Works | Self::Unproven => None,
+            Self::Fails(error) | Self::Unproven(error) => Some(error),
+            Self::Works => None,
         }
     }
 }
@@ -83,7 +87,8 @@ impl HookRunner {
         outdated: &Notify,
         claim: watch::Sender<Claim>,
     ) {
-        while next_role(&mut roles, &claim).await.is_ok() {
+        let mut fault_time = Duration::ZERO;
+        while next_role(&mut roles, &claim, &mut fault_time).await.is_ok() {
             let mut pause = HOOK_BACKOFF.first;
             let mut has_claim_failed = false;
             loop {
@@ -128,16 +133,24 @@ impl HookRunner {
     }
 }
 
-/// Waits until the role changes. Meanwhile, a failed claim ceases to be a fault.
+/// Waits until the role changes. Meanwhile, a failed claim ceases to be a fault. `fault_time` is how long the
+/// previous one has counted.
 async fn next_role(
     roles: &mut watch::Receiver<RouterRole>,
     claim: &watch::Sender<Claim>,
+    fault_time: &mut Duration,
 ) -> Result<(), watch::error::RecvError> {
-    if claim.borrow().error().is_some() {
-        if let Ok(changed) = timeout(FAULT_TIME, roles.changed()).await {
-            return changed;
+    let current = claim.borrow().clone();
+    match current {
+        Claim::Works => *fault_time = Duration::ZERO,
+        Claim::Fails(error) => {
+            *fault_time = FAULT_TIME.after(*fault_time);
+            if let Ok(changed) = timeout(*fault_time, roles.changed()).await {
+                return changed;
+            }
+            claim.send_replace(Claim::Unproven(error));
         }
-        claim.send_replace(Claim::Unproven);
+        Claim::Unproven(_) => {}
     }
     roles.changed().await
 }
@@ -147,13 +160,17 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn a_failed_claim_is_a_fault_of_a_backup_for_a_minute() {
+    async fn a_failed_claim_is_a_fault_of_a_backup_for_a_time_that_doubles() {
         let (_role, mut roles) = watch::channel(RouterRole::Backup);
-        for (seconds, expected) in [(59, Claim::Fails("no".into())), (61, Claim::Unproven)] {
+        for (previous, seconds, is_fault) in
+            [(0, 59, true), (0, 61, false), (60, 119, true), (60, 121, false)]
+        {
             let claim = watch::Sender::new(Claim::Fails("no".into()));
-            let waiting = next_role(&mut roles, &claim);
+            let mut fault_time = Duration::from_secs(previous);
+            let waiting = next_role(&mut roles, &claim, &mut fault_time);
+
             assert!(timeout(Duration::from_secs(seconds), waiting).await.is_err());
-            assert_eq!(*claim.borrow(), expected);
+            assert_eq!((claim.borrow().is_fault(), claim.borrow().error()), (is_fault, Some("no")));
         }
     }
 }

@@ -27,9 +27,7 @@ impl RouterNode {
         if !self.router.check.is_empty() {
             tally.checks.count(self.check_error.borrow().is_none());
         }
-        if fitness::missing_certificate(&snapshot).is_some()
-            || self.claim.borrow().error().is_some()
-        {
+        if fitness::missing_certificate(&snapshot).is_some() || self.claim.borrow().is_fault() {
             tally.checks.count(false);
         }
 

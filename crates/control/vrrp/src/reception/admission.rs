@@ -12,14 +12,13 @@ use evenkeel_net::PacketTap;
 use evenkeel_state::{Registry, RouterRole, uptime};
 use evenkeel_types::BindAddr;
 
+use crate::fitness::FAULT_TIME;
 use crate::network::Station;
 
 /// A client repeats its SYN after one and after three seconds.
 const MIN_DROP_TIME: Duration = Duration::from_millis(2500);
 /// SYNs that are further apart may be those of scanners, which a firewall rightly drops.
 const MAX_SYN_GAP: Duration = Duration::from_secs(5);
-/// How long dropped clients count as a fault. A backup cannot see that its firewall has been repaired.
-const FAULT_TIME: Duration = Duration::from_secs(60);
 /// Bounds the work of one tick during a SYN flood.
 const MAX_PACKETS_PER_TICK: usize = 256;
 /// Enough for any IP header without extensions, and the flags of TCP.
@@ -129,6 +128,8 @@ struct DropHistory {
     /// The first and the latest SYN of the current series.
     series: Option<(Duration, Duration)>,
     dropped_at: Option<Duration>,
+    /// How long that counts as a fault.
+    fault_time: Duration,
 }
 
 impl DropHistory {
@@ -138,6 +139,9 @@ impl DropHistory {
         self.series = Some((first, now));
 
         if now >= first + MIN_DROP_TIME {
+            if self.admission(now) != Admission::Drops {
+                self.fault_time = FAULT_TIME.after(self.fault_time);
+            }
             self.dropped_at = Some(now);
         }
     }
@@ -145,7 +149,7 @@ impl DropHistory {
     fn admission(&self, now: Duration) -> Admission {
         match self.dropped_at {
             None => Admission::Admits,
-            Some(at) if now < at + FAULT_TIME => Admission::Drops,
+            Some(at) if now < at + self.fault_time => Admission::Drops,
             Some(_) => Admission::Unproven,
         }
     }
@@ -166,6 +170,13 @@ mod tests {
         assert_eq!(admission(&[10, 11], 12), Admission::Admits);
         assert_eq!(admission(&[10, 11, 13], 13), Admission::Drops);
         assert_eq!(admission(&[10, 11, 13], 73), Admission::Unproven);
+    }
+
+    #[test]
+    fn a_fault_that_shows_again_counts_twice_as_long() {
+        let twice = [10, 13, 14, 15, 100, 103];
+        assert_eq!(admission(&twice, 222), Admission::Drops);
+        assert_eq!(admission(&twice, 223), Admission::Unproven);
     }
 
     #[test]
