@@ -221,6 +221,22 @@ fn the_cache_shares_assets_but_no_personal_page() {
 }
 
 #[test]
+fn an_htaccess_sees_the_path_with_its_stripped_prefix() {
+    let root = TempDir::new();
+    fs::create_dir_all(root.path().join("data/public")).unwrap();
+    root.write("data/a.txt", "content");
+    root.write("data/public/a.txt", "content");
+    let rules = "RewriteCond %{REQUEST_URI} !^/app/data/public/\nRewriteRule ^ - [F]\n";
+    root.write("data/.htaccess", rules);
+
+    let keys = root.expand("files.root = '{dir}'\nrewrite.strip_prefix = '/app'");
+    let proxy = start(Config::http().without_default_pool().route("path = '/app/**'", keys));
+    let statuses =
+        ["/app/data/a.txt", "/app/data/public/a.txt"].map(|path| get(&proxy, path, &[]).status);
+    assert_eq!(statuses, [404, 200]);
+}
+
+#[test]
 fn php_source_and_what_an_htaccess_denies_are_missing() {
     let root = TempDir::new();
     for folder in ["data/deep", "data/public"] {

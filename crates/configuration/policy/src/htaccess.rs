@@ -14,8 +14,8 @@ use std::sync::Arc;
 use evenkeel_route::{HostPattern, Request, RouteTable, canonical_text};
 
 pub use self::names::HtaccessPath;
-pub use self::rules::Htaccess;
 use self::rules::Protects;
+pub use self::rules::{Htaccess, NearerRules};
 use crate::model::description::{Comparison, Role};
 use crate::policies::action::tables::files::PhpFolders;
 use crate::route_keys::Policies;
@@ -34,12 +34,15 @@ pub(crate) fn exempt(cx: &ReadContext<'_>, routes: &mut [Arc<Route>]) {
         let obeys_htaccess = !route.serves_guarded_paths() && !is_guarded(route);
         let is_chosen_by_application = route.policies.internal && !PhpFolders::has_php(cx);
         let hides_script_names = files.hides_script_names && !is_chosen_by_application;
+        let prefix = url_prefix(route).to_owned();
 
-        if (files.obeys_htaccess, files.hides_script_names) != (obeys_htaccess, hides_script_names)
+        let before = (files.obeys_htaccess, files.hides_script_names, &files.url_prefix);
+        if before != (obeys_htaccess, hides_script_names, &prefix)
             && let Some(files) = &mut Arc::make_mut(route).policies.files
         {
             let files = Arc::make_mut(files);
             (files.obeys_htaccess, files.hides_script_names) = (obeys_htaccess, hides_script_names);
+            files.url_prefix = prefix;
         }
     }
 }
@@ -65,7 +68,6 @@ pub(crate) fn hint(cx: &ReadContext<'_>, routes: &[Arc<Route>], positions: &[Pos
         if !files.obeys_htaccess || route.policies.serve_guarded.is_some() {
             continue;
         }
-        let prefix = route.policies.rewrite.strip_prefix.as_deref().unwrap_or_default();
         let hosts = route.when.host.iter().flat_map(HostPattern::entries);
         let host = hosts.map(|host| host.to_string().replace('*', "a")).next().unwrap_or_default();
 
@@ -73,8 +75,7 @@ pub(crate) fn hint(cx: &ReadContext<'_>, routes: &[Arc<Route>], positions: &[Pos
         let folders = searched.folders(cx, &files.folder);
         for (folder, protects) in folders.iter() {
             let name = if *protects == Protects::Scripts { "file.php" } else { "file" };
-            let Some(url) = canonical_text(&format!("{}/{folder}", prefix.trim_end_matches('/')))
-            else {
+            let Some(url) = canonical_text(&format!("{}/{folder}", url_prefix(route))) else {
                 continue;
             };
 
@@ -98,6 +99,10 @@ pub(crate) fn hint(cx: &ReadContext<'_>, routes: &[Arc<Route>], positions: &[Pos
             }
         }
     }
+}
+
+fn url_prefix(route: &Route) -> &str {
+    route.policies.rewrite.strip_prefix.as_deref().unwrap_or_default().trim_end_matches('/')
 }
 
 /// Whether the route is for a part of its host, and has an access rule of its own.

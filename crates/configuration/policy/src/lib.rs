@@ -45,7 +45,7 @@ pub use final_request::endpoints::{AgentPools, EndpointGuards, Entrance, Wildcar
 pub use final_request::other_urls::{Effect as GuardEffect, OpenCause, OtherUrl, other_urls};
 pub use final_request::table::GuardTable;
 pub use final_request::{FinalDecision, RoutedRequest, Served, ServedKind};
-pub use htaccess::{Htaccess, HtaccessPath};
+pub use htaccess::{Htaccess, HtaccessPath, NearerRules};
 pub use identity_headers::{HeaderPatterns, IdentityHeaders, pools_of};
 pub use model::declared::{authentication_of, combination_of, guard_keys};
 pub use model::description::{

@@ -25,6 +25,8 @@ pub(super) struct Conditions {
     groups: Vec<Vec<Condition>>,
     /// The next `RewriteCond` belongs to the last group.
     is_joined: bool,
+    /// One of them is about more than the existence of the file.
+    pub(super) tests_request: bool,
 }
 
 impl Conditions {
@@ -37,6 +39,7 @@ impl Conditions {
             Some(group) if self.is_joined => group.push(condition),
             _ => self.groups.push(vec![condition]),
         }
+        self.tests_request |= !matches!(arguments, [_, "-f" | "-s" | "-d" | "-l", ..]);
         self.is_joined = has_flag(flags, &["or", "ornext"]);
     }
 

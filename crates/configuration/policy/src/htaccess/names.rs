@@ -2,11 +2,14 @@
 
 use evenkeel_types::{Regex, find_at_top_level};
 
+/// An expression that matches nowhere.
+const NO_MATCH: &str = r"\b\B";
+
 /// A requested file.
 #[derive(Debug, Clone, Copy)]
 pub struct HtaccessPath<'p> {
-    /// Its path from the root, without a leading slash.
-    pub in_root: &'p str,
+    /// The path by which clients ask for it.
+    pub url: &'p str,
     /// Its path from the folder of the `.htaccess`.
     pub in_folder: &'p str,
 }
@@ -31,12 +34,12 @@ pub(super) struct Pattern {
     ignores_case: bool,
 }
 
-impl HtaccessPath<'_> {
-    fn text_of(&self, subject: Subject) -> String {
+impl<'p> HtaccessPath<'p> {
+    fn text_of(self, subject: Subject) -> &'p str {
         match subject {
-            Subject::Name => self.in_folder.rsplit('/').next().unwrap_or_default().to_owned(),
-            Subject::Path => self.in_folder.to_owned(),
-            Subject::Url => format!("/{}", self.in_root),
+            Subject::Name => self.in_folder.rsplit('/').next().unwrap_or_default(),
+            Subject::Path => self.in_folder,
+            Subject::Url => self.url,
         }
     }
 }
@@ -59,14 +62,21 @@ impl Pattern {
     /// Whether it is one of the usual ways to write "any file", such as `^(.*)$`.
     pub(super) fn selects_all(&self) -> bool {
         let names_nothing = self.regex.chars().all(|own| "^$.*+()/".contains(own));
-        let sample = HtaccessPath { in_root: "folder/file", in_folder: "file" };
-        names_nothing && !self.is_negated && self.surely_selects(sample)
+        let sample = HtaccessPath { url: "/folder/file", in_folder: "file" };
+        // With an invalid expression, Apache serves nothing.
+        let may_match = || matches(&self.regex, sample.text_of(self.subject), false) != Some(false);
+        names_nothing && !self.is_negated && may_match()
     }
 
     /// Whether Apache would select the file.
     pub(super) fn surely_selects(&self, path: HtaccessPath<'_>) -> bool {
         let text = path.text_of(self.subject);
-        matches(&self.regex, &text, self.ignores_case) == Some(!self.is_negated)
+        let by_other_alternatives = || {
+            let narrower = replace_look_arounds(&self.regex, NO_MATCH);
+            matches(&narrower, text, self.ignores_case).filter(|is_match| *is_match)
+        };
+        let result = matches(&self.regex, text, self.ignores_case).or_else(by_other_alternatives);
+        result == Some(!self.is_negated)
     }
 
     /// Whether it would select the file as it is spelled, or if letter case is ignored.
@@ -79,13 +89,13 @@ impl Pattern {
     pub(super) fn may_select(&self, path: HtaccessPath<'_>) -> bool {
         let text = path.text_of(self.subject);
         if self.is_negated {
-            return matches(&self.regex, &text, self.ignores_case) != Some(true);
+            return matches(&self.regex, text, self.ignores_case) != Some(true);
         }
 
-        let wider = without_groups(&without_groups(&self.regex, "(?!"), "(?<!");
+        let wider = replace_look_arounds(&self.regex, "");
         [self.ignores_case, true].into_iter().any(|ignores_case| {
-            matches(&self.regex, &text, ignores_case)
-                .or_else(|| matches(&wider, &text, ignores_case))
+            matches(&self.regex, text, ignores_case)
+                .or_else(|| matches(&wider, text, ignores_case))
                 .unwrap_or_else(|| self.regex.to_ascii_lowercase().contains("ph"))
         })
     }
@@ -127,13 +137,18 @@ fn matches(pattern: &str, text: &str, ignores_case: bool) -> Option<bool> {
     Some(regex.ok()?.matches(text.as_bytes()))
 }
 
-/// Removes the groups that begin with `opening`. Without a negative look-around, an expression matches more.
-fn without_groups(mut pattern: &str, opening: &str) -> String {
+/// Replaces the negative look-arounds, which cannot be evaluated.
+fn replace_look_arounds(pattern: &str, replacement: &str) -> String {
+    replace_groups(&replace_groups(pattern, "(?!", replacement), "(?<!", replacement)
+}
+
+/// Replaces the groups that begin with `opening`.
+fn replace_groups(mut pattern: &str, opening: &str, replacement: &str) -> String {
     let mut kept = String::new();
     while let Some((before, inner)) = pattern.split_once(opening)
         && let Some(end) = find_at_top_level(inner, ')')
     {
-        kept.push_str(before);
+        kept.extend([before, replacement]);
         pattern = &inner[end + 1..];
     }
     kept + pattern

@@ -26,6 +26,19 @@ pub struct Htaccess {
     denials: Vec<Denial>,
     /// The files that a `RewriteRule` with `[L]` keeps from all later ones.
     passed_files: Vec<Conditions>,
+    /// It has directives of `mod_rewrite`.
+    has_rewrites: bool,
+    /// `RewriteOptions` may join its rules with those of other folders.
+    shares_rewrites: bool,
+}
+
+/// What the `.htaccess` files between a file and a folder above it have decided.
+#[derive(Debug, Default)]
+pub struct NearerRules {
+    /// Only rules for some files still count.
+    is_opened: bool,
+    /// They take the place of the `RewriteRule` lines further up.
+    replaces_rewrites: bool,
 }
 
 /// A rule that denies some files.
@@ -33,8 +46,8 @@ pub struct Htaccess {
 struct Denial {
     line: LineNumber,
     files: Conditions,
-    /// How many of [`Htaccess::passed_files`] are exempt from it.
-    exemptions: usize,
+    /// For a `RewriteRule`, how many of [`Htaccess::passed_files`] are exempt from it.
+    exemptions: Option<usize>,
 }
 
 /// Where a rule stands. Of two sections for the same file, Apache obeys the later one.
@@ -44,26 +57,40 @@ type LineNumber = usize;
 const AFTER_ALL_GRANTS: LineNumber = LineNumber::MAX;
 
 impl Htaccess {
-    /// Whether it denies access to this file or folder; `None` if it leaves that to the
-    /// folder above.
-    pub fn denies(&self, path: HtaccessPath<'_>, is_script: bool) -> Option<bool> {
+    /// Whether it denies access to this file or folder; `None` if it leaves that to the folder above, which
+    /// gets the same `nearer`.
+    pub fn decide(
+        &self,
+        path: HtaccessPath<'_>,
+        is_script: bool,
+        nearer: &mut NearerRules,
+    ) -> Option<bool> {
         let grants = self.allowed_names.iter().filter(|(_, own)| own.selects_in_any_case(path));
         let last_grant = grants.map(|(line, _)| *line).max();
+        let skips_rewrites = nearer.replaces_rewrites && !self.shares_rewrites;
         let is_denied = |denial: &Denial| {
-            let mut exempt = self.passed_files.iter().take(denial.exemptions);
-            Some(denial.line) > last_grant
+            let mut exempt = self.passed_files.iter().take(denial.exemptions.unwrap_or(0));
+            !(skips_rewrites && denial.exemptions.is_some())
+                && Some(denial.line) > last_grant
                 && denial.files.hold_for(path, is_script)
                 && !exempt.any(|files| files.hold_for(path, false))
         };
 
-        match self.protects {
+        let decision = match self.protects.filter(|_| !nearer.is_opened) {
             Some(Protects::Everything) => Some(true),
             Some(Protects::Scripts) if is_script => Some(true),
             _ if self.denials.iter().any(is_denied) => Some(true),
             _ if last_grant.is_some() => Some(false),
             Some(Protects::MostFiles) => Some(true),
-            _ => self.grants_all.then_some(false),
-        }
+            _ => None,
+        };
+        nearer.is_opened |= self.grants_all;
+        nearer.replaces_rewrites |= self.has_rewrites && !self.shares_rewrites;
+        decision
+    }
+
+    fn denies(&self, path: HtaccessPath<'_>, is_script: bool) -> Option<bool> {
+        self.decide(path, is_script, &mut NearerRules::default())
     }
 
     /// What it keeps from clients. Rules that deny only some files do not count.
@@ -72,7 +99,7 @@ impl Htaccess {
             return self.protects;
         }
 
-        let path = HtaccessPath { in_root: "file.php", in_folder: "file.php" };
+        let path = HtaccessPath { url: "/file.php", in_folder: "file.php" };
         (self.denies(path, true) == Some(true)).then_some(Protects::Scripts)
     }
 }
@@ -84,6 +111,8 @@ struct Section {
     scope: Option<Protects>,
     /// Its lines apply only to some requests, so they open nothing.
     is_conditional: bool,
+    /// It only requires `mod_rewrite`.
+    is_for_rewrites: bool,
 }
 
 /// The directives for one scope that depend on each other.
@@ -113,7 +142,7 @@ impl Htaccess {
         for ((scope, names), directives) in std::mem::take(&mut parser.groups) {
             if directives.closes() {
                 let files = Conditions::default().and(names.as_deref().map(name_pattern));
-                parser.close(scope, Denial { line: directives.last_line, files, exemptions: 0 });
+                parser.close(scope, Denial { line: directives.last_line, files, exemptions: None });
             }
         }
 
@@ -139,6 +168,8 @@ struct Parser {
     names: Option<String>,
     /// The conditions of the next `RewriteRule`.
     conditions: Conditions,
+    /// An earlier `RewriteRule` has `[S]` or `[C]`.
+    may_skip_rules: bool,
     /// The variables that `SetEnvIf` derives from `Referer`, against links from other sites.
     of_referer: Vec<String>,
 }
@@ -151,6 +182,10 @@ impl Parser {
         let line = written.join(" ").to_ascii_lowercase();
         let words: &[&str] = &line.split_whitespace().collect::<Vec<_>>();
 
+        self.rules.has_rewrites |= line.starts_with("rewrite");
+        self.rules.shares_rewrites |=
+            line.starts_with("rewriteoptions") && line.contains("inherit");
+
         match *words {
             [end, ..] if end.starts_with("</") => {
                 self.sections.pop();
@@ -159,13 +194,18 @@ impl Parser {
                 }
             }
             ["<files" | "<filesmatch", _, ..] => {
-                let text = written[written.len() - 1];
-                let is_regex = words[0] == "<filesmatch" || words.contains(&"~");
-                let regex = if is_regex { text.to_owned() } else { regex_of_glob(text) };
+                let has_tilde = words[1] == "~";
+                let text = written[1 + usize::from(has_tilde)..].join(" ");
+                let is_regex = words[0] == "<filesmatch" || has_tilde;
+                let regex = if is_regex { text } else { regex_of_glob(&text) };
 
                 let is_for_all = name_pattern(&regex).selects_all();
                 let scope = if is_for_all { Protects::Everything } else { Protects::NamedFiles };
-                self.sections.push(Section { scope: Some(scope), is_conditional: false });
+                self.sections.push(Section {
+                    scope: Some(scope),
+                    is_conditional: false,
+                    is_for_rewrites: false,
+                });
                 self.names = Some(regex);
             }
             [begin, ..] if begin.starts_with('<') => self.sections.push(Section::of(words)),
@@ -177,7 +217,7 @@ impl Parser {
             }
             ["redirectmatch", "403" | "404", _] => {
                 let pattern = Pattern::new(Subject::Url, written[2]);
-                self.forbid(scope, Conditions::default().and(Some(pattern)), 0);
+                self.forbid(scope, Conditions::default().and(Some(pattern)), None);
             }
             ["rewritecond", ..] => self.conditions.add(&written[1..]),
             ["rewriterule", ..] => self.read_rewrite_rule(&written[1..], scope),
@@ -188,27 +228,28 @@ impl Parser {
     fn read_rewrite_rule(&mut self, arguments: &[&str], scope: Option<Protects>) {
         let conditions = std::mem::take(&mut self.conditions);
         let [regex, substitution, flags] = *arguments else { return };
+        let flags = &flags.to_ascii_lowercase();
+        self.may_skip_rules |=
+            has_flag(flags, &["c", "chain"]) || flags.contains("s=") || flags.contains("skip=");
+
+        let is_unconditional = !self.may_skip_rules
+            && !conditions.tests_request
+            && self.sections.iter().all(|section| section.is_for_rewrites);
         let files = conditions.and(Some(Pattern::of_rewrite(Subject::Path, regex, flags)));
         if !files.hold_for_some_files() {
             return;
         }
 
         if has_flag(flags, &["f", "forbidden", "r=403", "r=404"]) {
-            self.forbid(scope, files, self.rules.passed_files.len());
-        } else if substitution == "-"
-            && has_flag(flags, &["l", "last", "end"])
-            && !has_flag(flags, &["g", "gone"])
-            && !flags.to_ascii_lowercase().contains("r=")
-            && scope == Some(Protects::Everything)
-            && !self.sections.iter().any(|section| section.is_conditional)
-        {
+            self.forbid(scope, files, Some(self.rules.passed_files.len()));
+        } else if substitution == "-" && is_unconditional && only_ends_rewriting(flags) {
             self.rules.passed_files.push(files);
         }
     }
 
     /// Rejects `files`, in a section with this `scope`. See [`Denial::exemptions`].
-    fn forbid(&mut self, scope: Option<Protects>, files: Conditions, exemptions: usize) {
-        let is_for_all = exemptions == 0 && files.hold_for_all_files();
+    fn forbid(&mut self, scope: Option<Protects>, files: Conditions, exemptions: Option<usize>) {
+        let is_for_all = exemptions.unwrap_or(0) == 0 && files.hold_for_all_files();
         let scope = if is_for_all { scope } else { scope.min(Some(Protects::NamedFiles)) };
         let files = files.and(self.names.as_deref().map(name_pattern));
         self.close(scope, Denial { line: AFTER_ALL_GRANTS, files, exemptions });
@@ -270,7 +311,8 @@ impl Section {
             _ => true,
         };
         let is_conditional = matches!(words[0], "<if" | "<elseif" | "<else" | "<ifdefine");
-        Self { scope: applies.then_some(Protects::Everything), is_conditional }
+        let is_for_rewrites = matches!(words, ["<ifmodule", "mod_rewrite.c" | "rewrite_module"]);
+        Self { scope: applies.then_some(Protects::Everything), is_conditional, is_for_rewrites }
     }
 }
 
@@ -296,191 +338,14 @@ impl Directives {
     }
 }
 
+fn only_ends_rewriting(flags: &str) -> bool {
+    let responds = has_flag(flags, &["g", "gone"]) || flags.contains("r=");
+    has_flag(flags, &["l", "last", "end", "pt", "passthrough"]) && !responds
+}
+
 fn name_pattern(regex: &str) -> Pattern {
     Pattern::new(Subject::Name, regex)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::Protects::{Everything, MostFiles, Scripts};
-    use super::*;
-
-    /// A file below the `.htaccess` in the folder `app`.
-    fn at(path: &str) -> HtaccessPath<'_> {
-        HtaccessPath { in_root: format!("app/{path}").leak(), in_folder: path }
-    }
-
-    #[test]
-    fn the_usual_ways_to_close_a_folder_are_understood() {
-        for (text, expected) in [
-            ("Deny from all", Some(Everything)),
-            ("<IfVersion >= 2.3>\r\n  Require all denied\r\n</IfVersion>", Some(Everything)),
-            ("<Files \"*\">\n<IfModule a>\ndeny from ALL\n</IfModule>\n</Files>", Some(Everything)),
-            ("AuthType Basic\nRequire valid-user", Some(Everything)),
-            ("RewriteEngine on\nRewriteRule ^(.*)$ - [F,L]", Some(Everything)),
-            ("<Files a.txt>\n</Files>\nRequire all denied", Some(Everything)),
-            ("<FilesMatch \"\\.(php|phtml)$\">\nRequire all denied\n</FilesMatch>", Some(Scripts)),
-            ("<Files *.php>\ndeny from all\n</Files>", Some(Scripts)),
-            ("<IfModule php_module>\nphp_flag engine off\n</IfModule>", Some(Scripts)),
-            (
-                "Deny from all\n<FilesMatch \"^a\\.css$\">\nAllow from all\n</FilesMatch>",
-                Some(MostFiles),
-            ),
-            ("<Files config.php>\nRequire all denied\n</Files>", None),
-            ("<Limit GET POST>\nrequire valid-user\n</Limit>", Some(Everything)),
-            ("<LimitExcept OPTIONS>\ndeny from all\n</LimitExcept>", Some(Everything)),
-            ("Order allow, deny\nAllow from 10.0.0.0/8", Some(Everything)),
-            ("Order allow,deny\nAllow from all\nDeny from all", Some(Everything)),
-            ("Require host example.com", Some(Everything)),
-            ("<If \"%{REMOTE_ADDR} != '::1'\">\nRequire all denied\n</If>", Some(Everything)),
-            ("Deny from all\n<If \"-R '10.0.0.0/8'\">\nAllow from all\n</If>", Some(Everything)),
-            ("<Files *.php>\nOrder allow,deny\n</Files>", Some(Scripts)),
-            ("Allow from all\n<Files *>\nDeny from all\n</Files>", Some(Everything)),
-            (
-                "Require user a\n<IfDefine dev>\nAllow from all\nSatisfy any\n</IfDefine>",
-                Some(Everything),
-            ),
-            ("Require user a\nAllow from all\nSatisfy any\nSatisfy all", Some(Everything)),
-            ("<If \"%{HTTP_USER_AGENT} != 'key'\">\nRequire all denied\n</If>", Some(Everything)),
-            (
-                "<If \"-R '0.0.0.0/0' || %{HTTP_USER_AGENT} =~ /a/\">\nDeny from all\n</If>",
-                Some(Everything),
-            ),
-            ("SetEnvIf Remote_Addr ^10 ok\nRequire env ok", Some(Everything)),
-            ("SetEnvIf Referer a.test ok=1\nRequire env ok", None),
-            ("SetEnvIfNoCase Referer \"^$\" ok\nOrder allow,deny\nAllow from env=ok", None),
-            ("Require expr %{HTTP_REFERER} =~ /a.test/", None),
-            ("<RequireNone>\nRequire ip 192.0.2.1\n</RequireNone>", None),
-            (
-                "<FilesMatch \"^(a|b)\\.php$\">\nOrder allow,deny\nAllow from all\n</FilesMatch>",
-                None,
-            ),
-            ("Order allow,deny\nAllow from all\nDeny from 192.0.2.1", None),
-            ("Order deny,allow\nDeny from all\nAllow from all", None),
-            ("Require valid-user\nSatisfy any\nAllow from all", None),
-            ("<RequireAll>\nRequire all granted\nRequire not ip 192.0.2.1\n</RequireAll>", None),
-            ("<If \"%{HTTP_USER_AGENT} =~ /bot/\">\nRequire all denied\n</If>", None),
-            ("<LimitExcept GET>\nDeny from all\n</LimitExcept>", None),
-            ("<Limit PUT>\nDeny from all\n</Limit>", None),
-            ("RewriteCond %{HTTP_REFERER} a\nRewriteRule .* - [F]", None),
-            ("RewriteCond %{REMOTE_ADDR} !^10\\.\nRewriteRule .* - [F]", Some(Everything)),
-            ("RewriteCond %{REQUEST_FILENAME} -f\nRewriteRule php$ - [F]", Some(Scripts)),
-            (
-                "RewriteCond %{REMOTE_ADDR} a\nRewriteRule a b\nRewriteRule ^ - [F]",
-                Some(Everything),
-            ),
-            (
-                "RewriteCond %{REMOTE_ADDR} ^10\nRewriteRule ^ - [L]\nRewriteRule ^ - [F]",
-                Some(Everything),
-            ),
-            ("# Deny from all\nOptions -Indexes\nRequire all granted", None),
-        ] {
-            assert_eq!(Htaccess::parse(text).protects(), expected, "{text}");
-        }
-    }
-
-    #[test]
-    fn a_pattern_denies_only_the_scripts_that_it_matches() {
-        let section = |begin: &str| format!("<{begin}>\nRequire all denied\n</Files>");
-        for (text, denied) in [
-            (section(r"FilesMatch \.(htaccess|ini|phps|sh)$"), "a.phps"),
-            (section(r"FilesMatch ^(wp-config\.php|readme\.html)"), "wp-config.php"),
-            (section("Files *.inc.php"), "db.INC.php"),
-            (section("Files [A-C]*.[pP][hH][pP]"), "b1.php"),
-            (section(r"FilesMatch ^\S+_\S+\.php$"), "a_b.php"),
-            (section(r"FilesMatch ^(?!index\.php$).*\.php$"), "other.php"),
-            (section(r"FilesMatch \.tpl(\.php)?$|^(\.(?!well-known).*|Tag)$"), "a.tpl.php"),
-            (r"RewriteRule \.class\.php$ - [F]".to_owned(), "a.class.php"),
-            (section(r"FilesMatch ^c[^A-Z]+\.php$"), "config.php"),
-            ("RewriteCond %{REQUEST_URI} !/index\nRewriteRule php$ - [F]".to_owned(), "a.php"),
-            (section("Files config.php"), "sub/config.php"),
-            (r"RewriteRule ^(lib|vendor).*\.php$ - [F]".to_owned(), "lib/a.php"),
-            (r"RewriteRule ^(?:build|config)/.* - [R=404,L]".to_owned(), "config/index.php"),
-            (r"RewriteRule !^index\.php$ - [F]".to_owned(), "a.php"),
-            (r"RedirectMatch 403 ^/app/lib/.*\.php$".to_owned(), "lib/a.php"),
-        ] {
-            let rules = Htaccess::parse(&text);
-            assert_eq!(rules.denies(at(denied), true), Some(true), "{text}");
-            assert_eq!(rules.denies(at("index.php"), true), None, "{text}");
-        }
-
-        for pattern in [r"(?<=a)\.php$", r"(?<!\.jpg|\.png)$", "php$"] {
-            let text = section(&format!("FilesMatch {pattern}"));
-            assert_eq!(Htaccess::parse(&text).denies(at("a.php"), true), Some(true), "{text}");
-        }
-    }
-
-    #[test]
-    fn a_pattern_denies_the_other_files_that_apache_denies() {
-        let section = |begin: &str| format!("<{begin}>\nRequire all denied\n</Files>");
-        let rule = |conditions: &str| format!("RewriteCond {conditions}\nRewriteRule .* - [F]");
-        for (text, denied, served) in [
-            (section("Files debug.log"), "sub/debug.log", "Debug.log"),
-            (section(r"FilesMatch \.(?i:sql|zip)$"), "dump.SQL", "a.css"),
-            (section(r"FilesMatch ^[A-Z]+\.txt$"), "README.txt", "robots.txt"),
-            (section("FilesMatch ^[^A-Z]"), "key.txt", "Logo.png"),
-            (r"RewriteRule \.sql$ - [F,NC]".to_owned(), "dump.SQL", "a.css"),
-            (r"RewriteRule !\.(css|js)$ - [F]".to_owned(), "a.db", "a.css"),
-            ("RedirectMatch 404 /Private/".to_owned(), "Private/a.txt", "private/a.txt"),
-            (rule("%{REQUEST_URI} !^/app/public/"), "a.txt", "public/a.txt"),
-            (rule(r"%{REQUEST_FILENAME} !\.png$ [NC]"), "a.txt", "a.PNG"),
-            (rule("%{REQUEST_URI} txt$ [OR]\nRewriteCond %{HTTP_REFERER} x"), "a.txt", "a.css"),
-            (rule("%{REQUEST_URI} txt$\nRewriteCond %{REMOTE_ADDR} !^10"), "a.txt", "a.css"),
-            ("RewriteRule css$ - [L]\nRewriteRule .* - [F]".to_owned(), "a.txt", "a.css"),
-            ("RewriteRule txt$ - [F]\nRewriteRule . - [L]".to_owned(), "a.txt", "a.css"),
-            (section("Files .*"), ".key", "a.css"),
-            ("<Files *.txt>\nRewriteRule key - [F]\n</Files>".to_owned(), "key.txt", "key.png"),
-        ] {
-            let rules = Htaccess::parse(&text);
-            assert_eq!(rules.denies(at(denied), false), Some(true), "{text}");
-            assert_eq!(rules.denies(at(served), false), None, "{text}");
-        }
-
-        for text in [
-            "RewriteRule ^$ - [F]",
-            "RedirectMatch 403 /$",
-            "RewriteCond %{REQUEST_FILENAME} -f\nRewriteRule ^ - [L]\nRewriteRule ^ - [R=404]",
-            "RewriteCond %{HTTP_REFERER} !a.test\nRewriteRule png$ - [F]",
-            "RewriteCond %{REQUEST_FILENAME} !-f\nRewriteRule png$ - [R=404]",
-            "RewriteCond %{REQUEST_URI} png$\nRewriteCond %{QUERY_STRING} a\nRewriteRule . - [F]",
-            "<FilesMatch (?<!logo)\\.png$>\nRequire all denied\n</FilesMatch>",
-        ] {
-            assert_eq!(Htaccess::parse(text).denies(at("logo.png"), false), None, "{text}");
-        }
-    }
-
-    #[test]
-    fn the_later_section_for_a_script_decides() {
-        let grant = "<Files *.php>\nRequire all granted\n</Files>\n";
-        let denial = "<Files config.php>\nRequire all denied\n</Files>\n";
-        for (rules, is_denied) in [
-            ([grant, denial], true),
-            ([denial, grant], false),
-            (["RewriteRule ^config - [F]\n", grant], true),
-        ] {
-            let parsed = Htaccess::parse(&rules.concat());
-            assert_eq!(parsed.denies(at("config.php"), true), Some(is_denied), "{rules:?}");
-            assert_eq!(parsed.denies(at("index.php"), true), Some(false), "{rules:?}");
-        }
-    }
-
-    #[test]
-    fn allowed_names_and_open_subfolders_are_exceptions() {
-        let closed = Htaccess::parse(
-            "Require all denied\n<FilesMatch \"\\.(css|js)$\">\nRequire all granted\n</FilesMatch>\n\
-             <Files logo-*.png>\nAllow from all\n</Files>",
-        );
-        for (name, is_denied) in
-            [("a.CSS", false), ("logo-1.png", false), ("logo-1xpng", true), ("db.sqlite", true)]
-        {
-            assert_eq!(closed.denies(at(name), false), Some(is_denied), "{name}");
-        }
-
-        let uploads = Htaccess::parse("php_flag engine off");
-        assert_eq!(
-            [uploads.denies(at("a.php"), true), uploads.denies(at("a.png"), false)],
-            [Some(true), None]
-        );
-        assert_eq!(Htaccess::parse("Require all granted").denies(at("a"), false), Some(false));
-    }
-}
+mod tests;

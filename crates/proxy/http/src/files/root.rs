@@ -5,7 +5,7 @@ use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read as _};
 use std::path::{Path, PathBuf};
 
-use evenkeel_config::{Htaccess, HtaccessPath, StaticFiles};
+use evenkeel_config::{Htaccess, HtaccessPath, NearerRules, StaticFiles};
 use evenkeel_disk::{Folder, is_private, is_spelled_exactly, leaves_folder};
 use evenkeel_types::decode_text_lossy;
 
@@ -51,13 +51,16 @@ impl<'c> Root<'c> {
             return Ok(false);
         }
 
-        let in_root = &path.to_string_lossy();
+        let mut nearer = NearerRules::default();
         for folder in path.ancestors().skip(1).filter(|folder| !folder.as_os_str().is_empty()) {
             let rules = read_htaccess(&self.config.folder.join(folder).join(".htaccess"))?;
             let Some(rules) = rules else { continue };
 
             let in_folder = &path.strip_prefix(folder).unwrap_or(path).to_string_lossy();
-            if let Some(is_denied) = rules.denies(HtaccessPath { in_root, in_folder }, is_script) {
+            let url = &format!("{}/{}", self.config.url_prefix, path.display());
+            if let Some(is_denied) =
+                rules.decide(HtaccessPath { url, in_folder }, is_script, &mut nearer)
+            {
                 return Ok(is_denied);
             }
         }

@@ -101,6 +101,8 @@ section! {
     pub hides_script_names: bool => !serve_php_source;
     /// What an `.htaccess` in a subfolder keeps from clients is missing.
     pub obeys_htaccess: bool => true;
+    /// What the route strips from a path, without a final slash. The rules of an `.htaccess` expect it.
+    pub url_prefix: String => String::new();
     /// The folders of an `internal` site whose host this route serves from outside. Their files are missing.
     pub private_folders: Vec<PathBuf> => Vec::new();
 }
