@@ -68,7 +68,16 @@ exec chroot "$root" env -i PATH=/run/bin:/usr/sbin:/usr/bin:/sbin:/bin sh -euxc 
     grep mine /etc/evenkeel/evenkeel.toml
 
     echo "grop = 1" >>/etc/evenkeel/evenkeel.toml
-    install 2 2>&1 | grep "keeps serving.*grop"
+    install 2 >/run/refused 2>&1
+    grep "unknown key.*grop" /run/refused
+    grep "old version of Evenkeel goes on" /run/refused
+    [ "$(systemctl show)" = $new ]
+
+    # Only the new process can notice that the machine lacks this folder.
+    sed -i /grop/d /etc/evenkeel/evenkeel.toml
+    printf "[listener.a]\nbind = \"unix:/run/evenkeel/no/a\"\nprotocol = \"http\"\npool = \"app\"\n" >/etc/evenkeel/sites/a.toml
+    install 2 2>&1 | grep "keeps serving.*/no/a"
+    rm /etc/evenkeel/sites/a.toml
     [ "$(systemctl show)" = $new ]
 
     files=$(dpkg --listfiles evenkeel | grep evenkeel)
